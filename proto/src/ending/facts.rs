@@ -88,6 +88,8 @@ pub struct Observations {
     pub is_untraceable: bool,
     /// For rank 0: the ending of its round.
     pub round: Option<Ending>,
+    /// For rank 0: when the last rank has ended. 0 for other attempts.
+    pub last_rank_ended_unix_ms: u64,
     /// For a workspace: whether a later session has taken over.
     pub is_replaced: bool,
     /// Whether it has failed right after a restore, and an older checkpoint is left to try.
@@ -112,13 +114,14 @@ impl Observations {
             has_gpu_failed: false,
             is_untraceable: false,
             round: None,
+            last_rank_ended_unix_ms: 0,
             is_replaced: false,
             has_older_checkpoint: false,
             missing_path: None,
         }
     }
 
-    pub(super) fn requests(&self) -> impl Iterator<Item = &EndRequest> {
+    pub fn requests(&self) -> impl Iterator<Item = &EndRequest> {
         self.facts.iter().filter_map(|fact| if let EndFact::Requested(request) = fact { Some(request) } else { None })
     }
 

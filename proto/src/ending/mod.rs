@@ -167,7 +167,9 @@ fn process_end(spec: &GroupSpec, seen: &Observations, ending: &Ending) -> Proces
         }
         _ => None,
     };
-    let is_in_time = |at: &u64| Duration::from_millis(seen.ended_unix_ms.saturating_sub(*at)) < spec.options.grace();
+    // Rank 0 may have ended at once, while another rank was killed at the end of its grace period.
+    let ended_unix_ms = seen.ended_unix_ms.max(seen.last_rank_ended_unix_ms);
+    let is_in_time = |at: &u64| Duration::from_millis(ended_unix_ms.saturating_sub(*at)) < spec.options.grace();
     match signalled.filter(is_in_time) {
         None => ProcessEnd::Killed,
         Some(at) if seen.is_watched => ProcessEnd::Interrupted(at),

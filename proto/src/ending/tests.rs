@@ -114,6 +114,24 @@ fn the_round_decides_unless_rank_zero_has_obeyed_its_sweep() {
 }
 
 #[test]
+fn a_round_is_killed_if_any_rank_outlives_the_grace_period() {
+    let grace_ms = spec(1_000).options.grace().as_millis() as u64;
+    let (killed_at, reported_at) = (SIGNALLED_AT + grace_ms, SIGNALLED_AT + 10 * grace_ms);
+    let with_rank = |times| {
+        let last_rank_ended_unix_ms = crate::round::last_end_unix_ms((1, 9_500), &[times], reported_at);
+        files(&Observations { last_rank_ended_unix_ms, ..seen(Ending::Stopped, &[Daemon]) })
+    };
+    assert_eq!(with_rank(Some((1, 9_600))), ProcessEnd::Interrupted(SIGNALLED_AT), "it only took long to store");
+    assert_eq!(with_rank(Some((1, killed_at))), ProcessEnd::Killed);
+    assert_eq!(with_rank(Some((5_000, killed_at))), ProcessEnd::Killed, "it has started late");
+    assert_eq!(with_rank(Some((1, killed_at - 5))), ProcessEnd::Killed, "it has got its signal first");
+    assert_eq!(with_rank(None), ProcessEnd::Killed);
+    let hour_ms = 3_600_000;
+    let behind = crate::round::last_end_unix_ms((hour_ms, hour_ms + 5), &[Some((1, 20_001))], 2 * hour_ms);
+    assert!(behind >= hour_ms + 20_000, "its clock is an hour behind");
+}
+
+#[test]
 fn a_save_at_sigterm_counts_whoever_has_sent_the_signal() {
     for cause in [Daemon, Timeout, Shutdown] {
         let mut stopped = seen(runner_ending(Some(cause), SUCCESS), &[cause]);

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
-use crate::capacity::Requirement;
+use crate::capacity::{Requirement, UnmetRequirement};
 use crate::id::{JobId, Member, NodeId};
 pub use crate::indices::{ARRAY_MAX, IndexRanges, ParseRangesError};
 use crate::input::Input;
@@ -267,6 +267,17 @@ pub enum StartFailure {
     System(String),
 }
 
+/// Whether a failed start is the fault of the job or of its node. [`StartFailure::fault`] has the only list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartFault {
+    /// No other node would do better, as with a typing error in the command. It uses one of the job's retries.
+    Job,
+    /// The node lacks something that it may get later, such as disk space. The job waits, and never fails for this.
+    NodeLacks(UnmetRequirement),
+    /// The node has met an error, such as a limit of processes. The job fails only if all nodes refuse it in this way.
+    NodeError,
+}
+
 /// Why the result of an attempt is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LostReason {
@@ -371,6 +382,22 @@ impl Ending {
         }
     }
 
+    /// What the node lacked, if the attempt has not started for that reason.
+    #[must_use]
+    pub fn unmet_requirement(&self) -> Option<UnmetRequirement> {
+        let Self::NotStarted(failure) = self else { return None };
+        match failure.fault() {
+            StartFault::NodeLacks(what) => Some(what),
+            StartFault::Job | StartFault::NodeError => None,
+        }
+    }
+
+    /// Whether the attempt has not started because of a [`StartFault::NodeError`].
+    #[must_use]
+    pub fn is_node_error(&self) -> bool {
+        matches!(self, Self::NotStarted(failure) if failure.fault() == StartFault::NodeError)
+    }
+
     /// Exit code for `--propagate`: the exit code of the job, 128 + signal number, or 1. Some endings have the code
     /// that shells and `timeout` use for them.
     #[must_use]
@@ -388,6 +415,29 @@ impl Ending {
 }
 
 impl StartFailure {
+    #[must_use]
+    pub fn fault(&self) -> StartFault {
+        match self {
+            Self::CommandNotFound(_) | Self::NotExecutable(_) | Self::Environment(_) | Self::Dependency(_) => {
+                StartFault::Job
+            }
+            Self::BundleMissing(_) => StartFault::NodeLacks(UnmetRequirement::Files),
+            Self::DiskFull => StartFault::NodeLacks(UnmetRequirement::Disk),
+            Self::DataMissing(what) if what == crate::gpus::USABLE_GPU => {
+                StartFault::NodeLacks(UnmetRequirement::GpuBusy { free: 0 })
+            }
+            Self::DataMissing(path) => StartFault::NodeLacks(UnmetRequirement::Data(path.clone())),
+            Self::SecretMissing(name) => StartFault::NodeLacks(UnmetRequirement::Secret(name.clone())),
+            Self::System(_) => StartFault::NodeError,
+        }
+    }
+
+    /// Whether the fault is [`StartFault::NodeLacks`].
+    #[must_use]
+    pub fn is_unmet_requirement(&self) -> bool {
+        matches!(self.fault(), StartFault::NodeLacks(_))
+    }
+
     fn text_mut(&mut self) -> Option<&mut String> {
         match self {
             Self::CommandNotFound(text)
@@ -475,19 +525,6 @@ pub struct Checkpoint {
 
 /// The value in [`GroupSpec::near`] for a node that is chosen whenever the job fits there.
 pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
-
-/// Whether the start failed for a reason that another node, or this one at a later time, may not have. For example, the
-/// disk is full or a node with the files is away. Such failures never end a job.
-#[must_use]
-pub fn is_node_specific(failure: &StartFailure) -> bool {
-    matches!(
-        failure,
-        StartFailure::BundleMissing(_)
-            | StartFailure::DiskFull
-            | StartFailure::DataMissing(_)
-            | StartFailure::SecretMissing(_)
-    )
-}
 
 #[cfg(test)]
 mod tests {

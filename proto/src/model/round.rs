@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::capacity::{Capacity, Requirement};
 use crate::id::{AttemptId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
-use crate::job::{Ending, GroupSpec, JobState, is_node_specific};
+use crate::job::{Ending, GroupSpec, JobState};
 
 /// Maximum number of nodes of a job.
 pub const NODES_MAX: u32 = 128;
@@ -18,6 +18,8 @@ pub const NODES_MAX: u32 = 128;
 pub const HANG_DEFAULT: Duration = Duration::from_secs(600);
 /// The layout of an attempt's id is fixed, so the rank is in the highest byte of its number.
 pub(crate) const RANK_SHIFT: u32 = 24;
+/// The ranks of one job get a signal within this time of each other, in milliseconds.
+pub const SIGNALS_APART_MS: u64 = 1_000;
 
 /// The number of nodes that a job needs, and the number that it takes if they are free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,7 +127,7 @@ pub fn deciding_ranks(endings: &[Ending]) -> Vec<usize> {
     let weight = |ending: &Ending| match ending {
         Ending::Lost(_) => 4,
         Ending::Stopped => 3,
-        Ending::NotStarted(failure) if is_node_specific(failure) => 3,
+        Ending::NotStarted(failure) if failure.is_unmet_requirement() => 3,
         Ending::Untold => 1,
         ending if ending.state() == JobState::Failed => 2,
         _ => 0,
@@ -140,9 +142,31 @@ pub fn deciding_ranks(endings: &[Ending]) -> Vec<usize> {
 pub fn round_ending(deciding: &Ending) -> Ending {
     match deciding {
         Ending::Untold => Ending::Stopped,
-        Ending::NotStarted(failure) if is_node_specific(failure) => Ending::Stopped,
+        Ending::NotStarted(failure) if failure.is_unmet_requirement() => Ending::Stopped,
         other => other.clone(),
     }
+}
+
+/// When the last rank has ended, on the clock of rank 0. Each pair has the start and the end of a rank on its own clock,
+/// and is `None` if the rank has not reported them. All ranks have ended by `now_unix_ms`.
+///
+/// A rank reports its end after it has stored its files, so `now_unix_ms` may be minutes too late. The rank's clock may
+/// be wrong, and so its run time is counted from the start of rank 0, too. The later estimate counts.
+#[must_use]
+pub fn last_end_unix_ms(first: (u64, u64), others: &[Option<(u64, u64)>], now_unix_ms: u64) -> u64 {
+    let (first_started, mut last) = first;
+    for times in others {
+        let estimate = match *times {
+            None => now_unix_ms,
+            Some((0, _)) => continue,
+            Some((started, ended)) => {
+                let by_run_time = first_started.saturating_add(ended.saturating_sub(started));
+                ended.max(by_run_time).saturating_add(SIGNALS_APART_MS)
+            }
+        };
+        last = last.max(estimate.min(now_unix_ms));
+    }
+    last
 }
 
 /// The exception with which a log ends, and whether it only says that another rank is gone.

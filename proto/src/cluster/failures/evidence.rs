@@ -7,7 +7,7 @@ use super::{AttemptResult, FORGOTTEN_AFTER, NodeFailures, PROJECTS_MAX, ProjectR
 use crate::capacity::Requirement;
 use crate::event::AttemptFinished;
 use crate::id::{GroupId, JobId, Member, NodeId};
-use crate::job::{Ending, GroupSpec, JobState, StartFailure, is_node_specific};
+use crate::job::{Ending, GroupSpec, JobState, StartFailure};
 use crate::record::JobRecord;
 use crate::role::JobRole;
 use crate::size::ByteSize;
@@ -93,7 +93,7 @@ pub(super) fn is_counted(spec: &GroupSpec) -> bool {
 fn is_failure(ending: &Ending) -> bool {
     match ending {
         Ending::Lost(_) | Ending::NotStarted(StartFailure::Dependency(_)) => false,
-        Ending::NotStarted(failure) => !is_node_specific(failure),
+        Ending::NotStarted(failure) => !failure.is_unmet_requirement(),
         _ => ending.state() == JobState::Failed,
     }
 }

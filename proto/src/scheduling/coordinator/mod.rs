@@ -29,7 +29,7 @@ use crate::backlog::Backlog;
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::core_io::{Effect, News, Now};
 use crate::dependency::{DependencyStatus, Gate, gate};
-use crate::group_state::{Closed, GroupState, RecountId};
+use crate::group_state::{Closed, GroupState, RecountId, Refusals};
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{Dependency, Ending, JobState, StartFailure};
@@ -287,7 +287,11 @@ impl Coordinator {
         state.reconcile(now, job, (logged, record), view, out);
         state.follow(now, job, record, view, out);
         let is_assigned = state.jobs.phase(job.member) == JobPhase::Assigned;
-        match judge(&submitted.spec, job, record, live.is_stop_requested(job.member)) {
+        let verdict = match judge(&submitted.spec, job, record, live.is_stop_requested(job.member)) {
+            JobVerdict::Needed if !is_assigned => Refusals::of(record).verdict(now, job, &submitted.spec, view),
+            verdict => verdict,
+        };
+        match verdict {
             // The job is still at a worker. The worker will report how it ended.
             JobVerdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
             JobVerdict::Done { ending, .. }

@@ -6,6 +6,7 @@
 
 mod copies;
 mod outdated;
+mod refusals;
 mod retries;
 mod unreachable;
 
@@ -21,7 +22,7 @@ use crate::entry::Position;
 use crate::event::JobOutcome;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::job::{Dependency, Ending, GroupSpec, JobState, StartFailure};
+use crate::job::{Dependency, Ending, GroupSpec, JobState};
 use crate::job_table::JobTable;
 use crate::members::MemberSet;
 use crate::message::Message;
@@ -33,6 +34,7 @@ use crate::time::Timestamp;
 use crate::view::{LiveGroup, View};
 
 use copies::Copies;
+pub(crate) use refusals::Refusals;
 use retries::Retries;
 
 /// Time after which a node that could not prepare a job is offered jobs of the same group again. The time doubles with
@@ -292,12 +294,15 @@ impl GroupState {
             {
                 self.jobs.release(job.member);
                 let ending = attempt.finished.as_ref().map(|finished| &finished.ending);
-                if let Some(why) = ending.and_then(unmet_requirement) {
+                if let Some(why) = ending.and_then(Ending::unmet_requirement) {
                     self.note_unfit(key.worker, why, now);
                 }
                 self.note_unfit_ranks(now, job, *key, record);
                 if let Some(finished) = &attempt.finished {
                     self.retries.on_ended(now, key.worker, finished, view);
+                    if finished.ending.is_node_error() {
+                        self.avoid_refusing_nodes(now, job, record, view);
+                    }
                     self.show_aside(job.group, view, out);
                 }
             }
@@ -328,6 +333,21 @@ impl GroupState {
         }
     }
 
+    /// Lets a job wait for the nodes that have not refused it. The others are tried again later, as they may recover.
+    fn avoid_refusing_nodes(&mut self, now: Now, job: JobId, record: &JobRecord, view: &View) {
+        let Some(spec) = view.spec(job.group) else { return };
+        let refusals = Refusals::of(record);
+        if !refusals.leave_a_choice(now, spec, view) {
+            self.retries.forget(job.member);
+        } else if spec.options.nodes.is_none() {
+            self.retries.avoid(job.member, refusals.nodes, now.at + view.patience.lost_after);
+        } else {
+            for node in refusals.nodes {
+                self.note_unfit(node, UnmetRequirement::Refused, now);
+            }
+        }
+    }
+
     /// Writes into the record of an array which nodes are set aside, because that explains its failures later.
     fn show_aside(&mut self, group: GroupId, view: &View, out: &mut Out) {
         let Some(spec) = view.spec(group).filter(|spec| !spec.array.is_empty()) else { return };
@@ -348,7 +368,7 @@ impl GroupState {
         }
         for (rank, node) in nodes.into_iter().enumerate().skip(1) {
             let end = finished(AttemptKey::of(first.id(job).of_rank(rank), node));
-            if let Some(why) = end.map_or(Some(UnmetRequirement::Refused), |end| unmet_requirement(&end.ending)) {
+            if let Some(why) = end.map_or(Some(UnmetRequirement::Refused), |end| end.ending.unmet_requirement()) {
                 self.note_unfit(node, why, now);
             }
         }
@@ -393,26 +413,6 @@ fn unfinished(spec: &GroupSpec, live: &LiveGroup) -> MemberSet {
         members.remove(member);
     }
     members
-}
-
-/// What the node lacked when it could not prepare a job. `None` if the problem is in the job itself, so that other
-/// nodes could not run it either.
-pub(crate) fn unmet_requirement(ending: &Ending) -> Option<UnmetRequirement> {
-    let Ending::NotStarted(failure) = ending else { return None };
-    match failure {
-        StartFailure::BundleMissing(_) => Some(UnmetRequirement::Files),
-        StartFailure::DiskFull => Some(UnmetRequirement::Disk),
-        StartFailure::DataMissing(what) if what == crate::gpus::USABLE_GPU => {
-            Some(UnmetRequirement::GpuBusy { free: 0 })
-        }
-        StartFailure::DataMissing(path) => Some(UnmetRequirement::Data(path.clone())),
-        StartFailure::SecretMissing(name) => Some(UnmetRequirement::Secret(name.clone())),
-        StartFailure::CommandNotFound(_)
-        | StartFailure::NotExecutable(_)
-        | StartFailure::Environment(_)
-        | StartFailure::Dependency(_)
-        | StartFailure::System(_) => None,
-    }
 }
 
 #[cfg(test)]

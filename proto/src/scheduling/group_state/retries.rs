@@ -38,6 +38,11 @@ impl Retries {
         *until = if has_choice { now.at + wait } else { now.at };
     }
 
+    /// Keeps a job from these nodes, instead of those on which it has failed before.
+    pub(super) fn avoid(&mut self, member: Member, nodes: BTreeSet<NodeId>, until: Timestamp) {
+        self.retries.insert(member, (nodes, until));
+    }
+
     pub(super) fn forget(&mut self, member: Member) {
         self.retries.remove(&member);
     }

@@ -1,11 +1,11 @@
 //! Decides from a job's record alone whether it has ended, is running or needs another attempt. So every coordinator,
-//! including one that takes over, comes to the same result.
+//! including one that takes over, comes to the same result. Whether all nodes have refused a job also depends on
+//! the nodes; see `group_state/refusals.rs`.
 
 use crate::event::AttemptFinished;
 use crate::id::{AttemptId, JobId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-pub use crate::job::is_node_specific;
-use crate::job::{Ending, GroupSpec, JobState, LostReason, OnLost};
+use crate::job::{Ending, GroupSpec, JobState, LostReason, OnLost, StartFault};
 use crate::record::{AttemptKey, AttemptRecord, JobRecord};
 
 /// Maximum number of successive attempts that are lost soon after their start. Then the job fails, because it probably
@@ -87,7 +87,7 @@ pub fn visible_state(spec: &GroupSpec, job: JobId, record: &JobRecord) -> JobSta
 pub(crate) fn counts(ending: &Ending) -> bool {
     match ending {
         Ending::Lost(_) => injected_bug::is_injected(InjectedBug::LossesUseUpRetries),
-        Ending::NotStarted(failure) => !is_node_specific(failure),
+        Ending::NotStarted(failure) => failure.fault() == StartFault::Job,
         _ => true,
     }
 }
@@ -109,7 +109,7 @@ fn crashes(record: &JobRecord) -> usize {
             Some(Ending::Lost(_)) if ran_ms.is_none_or(|ran_ms| ran_ms < CRASH_WITHIN_MS) => crashes + 1,
             // The coordinator took the attempt back, or the node could not prepare it. Neither is caused by the job.
             Some(Ending::Stopped) => crashes,
-            Some(Ending::NotStarted(failure)) if is_node_specific(failure) => crashes,
+            Some(Ending::NotStarted(failure)) if failure.fault() != StartFault::Job => crashes,
             _ => 0,
         };
     }

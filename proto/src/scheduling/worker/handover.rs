@@ -8,7 +8,6 @@ use std::time::Duration;
 use super::ranks::Rank;
 use super::{Phase, Slot, Worker, ended, of_group, of_job};
 use crate::core_io::{Adopted, Effect, Now};
-use crate::group_state::unmet_requirement;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{Ending, GroupSpec, StartFailure};
 use crate::message::{Accepting, HELD_MAX, Message, OfferReply};
@@ -191,7 +190,7 @@ impl Worker {
         let is_logged = record.is_some_and(|record| record.attempts.contains_key(&key));
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
         self.release(attempt);
-        match (coordinator, unmet_requirement(&ending)) {
+        match (coordinator, ending.unmet_requirement()) {
             (Some(coordinator), Some(why)) if !is_logged && !halted && attempt.node_rank() == 0 => {
                 let named = vec![(attempt.job.member, attempt.number)];
                 let (group, epoch) = (attempt.job.group, attempt.epoch);

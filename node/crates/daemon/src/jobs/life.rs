@@ -61,7 +61,7 @@ pub(super) async fn live(
     let preparing = async {
         let bug = |_| Err(StartFailure::System("an internal error occurred while the job was prepared".to_owned()));
         let order = AssertUnwindSafe(prepare(jobs, run, &mut times)).catch_unwind().await.unwrap_or_else(bug);
-        if order.as_ref().is_err_and(proto::verdict::is_node_specific) {
+        if order.as_ref().is_err_and(StartFailure::is_unmet_requirement) {
             layout::discard(run);
         }
         updates.send(AttemptUpdate::Prepared(run.attempt, order.map(Box::new)))

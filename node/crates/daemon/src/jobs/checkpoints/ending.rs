@@ -8,6 +8,7 @@ use proto::checkpoint::{Fallback, fallback};
 use proto::core_io::Run;
 use proto::event::AttemptFinished;
 use proto::record::Checkpoint;
+use proto::round::SIGNALS_APART_MS;
 use proto::sweep::trial::is_trial;
 use proto::{Ending, Manifest};
 
@@ -17,9 +18,6 @@ use crate::bundle::read_manifest;
 use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log};
 use crate::spawn::lock;
-
-/// The ranks of one job get a signal within this time of each other, in milliseconds.
-const SIGNALS_APART_MS: u64 = 1_000;
 
 /// What the directory of an ended attempt contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -91,6 +91,17 @@ pub(crate) async fn keep_storing(
     }
 }
 
+/// Follows the saves like [`keep_storing`], but stores none.
+pub(crate) async fn keep_looking(jobs: &Arc<Jobs>, run: &LocalAttempt) {
+    while has_checkpoints(run) {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let (jobs, run) = (jobs.clone(), run.clone());
+        if spawn::blocking(move || drop(look(&jobs, &run, &mut lock(&run.state.saving)))).await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Whether no other node has a checkpoint that was stored at `since`, and one may still get it.
 pub(crate) async fn is_being_copied(run: &LocalAttempt, bundle: BundleRef, since: Instant) -> bool {
     let is_in_time = since.elapsed() < COPY_PATIENCE + Duration::from_secs(bundle.total_bytes / COPY_BYTES_PER_S);

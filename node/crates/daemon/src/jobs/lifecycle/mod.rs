@@ -11,7 +11,6 @@ use proto::core_io::Adopted;
 use proto::ending::{SIGTERM, StopCause};
 use proto::job::{Ending, LostReason, Usage};
 use proto::record::Checkpoint;
-use proto::verdict::is_node_specific;
 use proto::{AttemptId, Input, Member};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
@@ -229,7 +228,7 @@ impl LocalAttempts {
                         live.stage = AttemptStage::Ordered;
                         self.orders.push(*prepared);
                     }
-                    Err(failure) if is_node_specific(&failure) => {
+                    Err(failure) if failure.is_unmet_requirement() => {
                         // Its task has removed the directory, so the same attempt can be offered again at once.
                         self.table.remove(&attempt);
                         self.jobs.tracks.end(attempt);

@@ -1,5 +1,6 @@
 //! The end of a round at rank 0: it waits for all ranks, finds the one that caused a failure, and takes their outputs.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,17 @@ use proto::event::{AttemptFinished, Event};
 use proto::fields::{ROUND_CAUSE, TaggedFields};
 use proto::job::LostReason;
 use proto::record::AttemptKey;
-use proto::round::{deciding_ranks, last_exception, rank_endings, round_ending};
+use proto::round::{deciding_ranks, last_end_unix_ms, last_exception, rank_endings, round_ending};
 use proto::view::ADOPTION_GRACE;
 use proto::{Ending, JobState, Manifest};
 use tokio::sync::oneshot;
 
 use super::watch::warn_if_alone;
+use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::jobs::attempt::layout::{is_mounted, log_len, log_path, note_in_log, shared_dir};
+use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
 use crate::jobs::attempt::ranks::finished;
+use crate::jobs::checkpoints::store::keep_looking;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 
@@ -39,11 +42,13 @@ pub(crate) async fn observe(
     seen: &mut Observations,
     end: oneshot::Receiver<RoundEnd>,
 ) -> Option<()> {
-    let (is_cancelled, others) = end.await.ok()?;
-    if shared_dir(&run.context.home, run).is_some() && !is_mounted(&run.context.home, run) {
-        // The other ranks have written there until now, and may have been killed at the end of their grace period.
-        seen.ended_unix_ms = crate::context::unix_ms();
-    }
+    let (is_cancelled, others) = tokio::select! {
+        end = end => end.ok()?,
+        never = watch_other_ranks(jobs, run, seen) => match never {},
+    };
+    let times_of = |rank| finished(run, rank).map(|end| (end.started_unix_ms, end.ended_unix_ms));
+    let times: Vec<_> = (1..run.spec.round().len()).map(times_of).collect();
+    seen.last_rank_ended_unix_ms = last_end_unix_ms((seen.started_unix_ms, seen.ended_unix_ms), &times, unix_ms());
     let mut endings = rank_endings(&conclude(&run.spec, seen).of_processes, is_cancelled, others);
     let must_be_whole = endings.iter().all(|ending| ending.state() == JobState::Completed);
     let mut outputs = Vec::new();
@@ -68,6 +73,19 @@ pub(crate) async fn observe(
         explain(run, (rank, &endings[rank]), &tail, hang.filter(|_| rank == 0)).await;
     }
     Some(())
+}
+
+/// Follows the files that the other ranks have open during their grace period. Their death closes these files, so a
+/// later look would take half a shard for a whole one.
+async fn watch_other_ranks(jobs: &Arc<Jobs>, run: &LocalAttempt, seen: &Observations) -> Infallible {
+    let signals = seen.requests().filter(|it| it.signal.is_some() && it.cause != StopCause::TimeoutWarning);
+    let signalled_unix_ms = signals.map(|request| request.unix_ms).min().unwrap_or(seen.ended_unix_ms);
+    let waited = Duration::from_millis(unix_ms().saturating_sub(signalled_unix_ms));
+    if seen.is_watched {
+        // The watch is meant to end with this time.
+        let _ = tokio::time::timeout(run.spec.options.grace().saturating_sub(waited), keep_looking(jobs, run)).await;
+    }
+    std::future::pending().await
 }
 
 /// The outputs of another rank, which are then on this node. `None` if it has not ended, has crashed, or has taken them away.
