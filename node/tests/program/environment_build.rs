@@ -50,6 +50,7 @@ fn project(dir: &Path) -> EnvironmentRequest {
         is_layered: false,
         wishes: Default::default(),
         is_project: false,
+        cpus: 1,
         account: None,
     }
 }

@@ -33,6 +33,10 @@ const TAIL_LINES: usize = 30;
 const PROBE_TIMEOUT_S: &str = "3";
 const PROBE_MAX: Duration = Duration::from_secs(10);
 
+/// The variables with which torch, CMake, Cargo and NumPy choose their number of compilers. Without them, they start one
+/// for each CPU of the machine.
+const PROCESS_COUNTS: [&str; 4] = ["MAX_JOBS", "CMAKE_BUILD_PARALLEL_LEVEL", "CARGO_BUILD_JOBS", "NPY_NUM_BUILD_JOBS"];
+
 /// `editable.py` and its argument, in the directory of a build.
 pub(super) const EDITABLE_SCRIPT: &str = "tmp/editable.py";
 pub(super) const SUBMITTED_LIST: &str = "tmp/submitted";
@@ -52,6 +56,8 @@ pub(super) struct Build {
     pub(super) uv: Option<PathBuf>,
     /// The user who builds the environment, and is the only one who uses it. `None` means the node's user.
     pub(super) account: Option<Account>,
+    /// The CPUs of the job that has asked first.
+    pub(super) cpus: u32,
     /// The path of the requirements in the project, for people.
     pub(super) requirements: String,
     pub(super) sharing: Sharing,
@@ -206,7 +212,19 @@ impl Build {
         // Jobs cannot write to the environment. Without this, each job would compile the modules that it imports.
         command.env("UV_COMPILE_BYTECODE", "1");
         command.env("PYTHONUNBUFFERED", "1").env("PYTHONNOUSERSITE", "1");
+        command.envs(PROCESS_COUNTS.map(|name| (name, self.cpus.to_string())));
+        // Each of these would multiply that number.
+        command.env("UV_CONCURRENT_BUILDS", "1").env("NVCC_THREADS", "1");
         command
+    }
+
+    /// A variable of the job as `NAME=VALUE`. The job may ask for fewer compilers than it has CPUs, but not for more.
+    pub(super) fn assignment(&self, name: &str, value: &str) -> String {
+        let is_within_cpus = value.parse().is_ok_and(|count: u32| (1..=self.cpus).contains(&count));
+        if PROCESS_COUNTS.contains(&name) && !is_within_cpus {
+            return format!("{name}={}", self.cpus);
+        }
+        format!("{name}={value}")
     }
 
     pub(super) async fn step(&self, tool: &'static str, mut command: Command) -> Result<(), EnvironmentError> {

@@ -67,6 +67,7 @@ fn wanted(text: &str) -> EnvironmentRequest {
         is_layered: false,
         wishes: Default::default(),
         is_project: false,
+        cpus: 1,
         account: None,
     }
 }

@@ -68,7 +68,7 @@ impl Build {
         let variables = &self.recipe.wishes.variables;
         let mut command = self.command(if variables.is_empty() { program } else { Path::new("/usr/bin/env") });
         if !variables.is_empty() {
-            command.arg("--").args(variables.iter().map(|(name, value)| format!("{name}={value}"))).arg(program);
+            command.arg("--").args(variables.iter().map(|(name, value)| self.assignment(name, value))).arg(program);
         }
         if let (Some(version), Some(tree)) = (&self.recipe.version, &self.recipe.tree) {
             // These variables would also change the versions of other packages with the same backend.

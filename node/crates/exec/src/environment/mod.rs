@@ -111,6 +111,8 @@ pub struct EnvironmentRequest {
     /// same user can use the result. `None` means the node's user.
     pub account: Option<Account>,
     pub wishes: BuildWishes,
+    /// The number of compilers that may run at once. It does not change the result, so it is no part of the key.
+    pub cpus: u32,
 }
 
 /// A complete virtual environment. It is not removed while this value is in use.
@@ -399,6 +401,7 @@ impl EnvironmentsInner {
             settings: self.settings.clone(),
             uv: self.settings.program("uv", is_for_others),
             account: wanted.account.clone(),
+            cpus: wanted.cpus.max(1),
             requirements: wanted.file_name.clone(),
             sharing,
         }))

@@ -13,6 +13,7 @@ fn wanted(kind: RecipeKind, file_name: &str, text: &str, project: Option<&Path>)
         is_layered: false,
         wishes: Default::default(),
         is_project: false,
+        cpus: 1,
         account: None,
     }
 }

@@ -81,6 +81,22 @@ impl Cgroups {
         v2.chain(v1).min()
     }
 
+    /// The bytes that are left below the tightest limit, without the pages that the kernel can drop. `None` if there is
+    /// no limit.
+    #[must_use]
+    pub fn memory_left(&self) -> Option<u64> {
+        let left = |group: PathBuf, limit_file: &str, counters: [&str; 2]| {
+            let max = limit(&read(&group.join(limit_file))?)?;
+            let stat = fs::read_to_string(group.join("memory.stat")).ok()?;
+            let lines = stat.lines().filter_map(|line| line.split_once(' '));
+            let used = lines.filter(|(name, _)| counters.contains(name)).filter_map(|(_, bytes)| limit(bytes));
+            Some(max.saturating_sub(used.sum()))
+        };
+        let v2 = self.chain("").filter_map(|group| left(group, "memory.max", ["anon", "shmem"]));
+        let v1 = self.chain("memory");
+        v2.chain(v1.filter_map(|group| left(group, "memory.limit_in_bytes", ["total_rss", "total_shmem"]))).min()
+    }
+
     /// Determines whether the runner can use cgroups.
     #[must_use]
     pub fn delegation(&self) -> Delegation {

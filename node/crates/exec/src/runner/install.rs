@@ -20,8 +20,10 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
+use super::build_memory::{self, BuildMemory};
 use super::confine::{Confinement, enter_namespaces};
 use super::launch::{Launch, Stack, launch};
+use super::spawn::OOM_SCORE_UNRESERVED;
 use super::sys::{self, Signals};
 use crate::process::{ProcessTable, signal};
 use crate::protocol::Account;
@@ -102,7 +104,7 @@ fn install(order: &InstallOrder, command: &[OsString]) -> io::Result<ExitStatus>
             stderr: io::stderr().as_fd(),
             tag: super::tags::of_installation(),
             cgroup: None,
-            oom_score: None,
+            oom_score: Some(&OOM_SCORE_UNRESERVED.to_string()),
             confinement: &confinement,
             may_signal: false,
             account: order.account.as_ref(),
@@ -121,11 +123,13 @@ fn take_stdin() -> io::Result<OwnedFd> {
     Ok(daemon)
 }
 
-/// Waits until the process `main` exits. Fails if this process is asked to stop, or if the daemon exits.
+/// Waits until the process `main` exits. Fails if this process is asked to stop, if the daemon exits, or if memory
+/// runs out.
 fn wait(signals: &Signals, daemon: &OwnedFd, main: u32) -> io::Result<ExitStatus> {
+    let memory = BuildMemory::new();
     loop {
         let mut fds = [PollFd::new(signals, PollFlags::IN), PollFd::new(daemon, PollFlags::empty())];
-        match poll(&mut fds, None) {
+        match poll(&mut fds, Some(&build_memory::CHECK_EVERY)) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -139,6 +143,7 @@ fn wait(signals: &Signals, daemon: &OwnedFd, main: u32) -> io::Result<ExitStatus
         if arrived.terminate || is_alone {
             return Err(io::Error::new(io::ErrorKind::Interrupted, "the installation was cancelled"));
         }
+        memory.check()?;
     }
 }
 

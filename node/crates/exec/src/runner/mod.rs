@@ -9,6 +9,7 @@
 
 mod attempt;
 mod attempts;
+mod build_memory;
 mod cgroup;
 mod confine;
 mod confined;

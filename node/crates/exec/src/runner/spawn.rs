@@ -27,7 +27,7 @@ const PATH_DEFAULT: &str = "/bin:/usr/bin";
 const OOM_SCORE_RESERVED: i32 = 100;
 /// The same for a job without a limit. The kernel adds a process's thousandths of the memory, so only the maximum puts a
 /// small job before a large one that stays within its reservation.
-const OOM_SCORE_UNRESERVED: i32 = 1_000;
+pub(super) const OOM_SCORE_UNRESERVED: i32 = 1_000;
 /// Number of bytes that are enough for the id of any attempt.
 const MARKER_ROOM: usize = 96;
 /// Space that is reserved for a log before its job starts. It is one block, which every log with content needs anyway.

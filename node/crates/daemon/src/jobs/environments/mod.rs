@@ -149,6 +149,7 @@ pub(crate) fn request_of(
         is_layered,
         is_project,
         wishes: BuildWishes { extras, variables, pins: Vec::new() },
+        cpus: run.spec.requirement.cpu_milli.div_ceil(1_000),
         ..request(jobs, &run.spec.user, &wanted.path, bytes, work)
     })
 }
@@ -170,6 +171,7 @@ fn request(jobs: &Jobs, user: &str, path: &str, bytes: Vec<u8>, project: &Path) 
         is_layered: false,
         is_project: false,
         wishes: BuildWishes::default(),
+        cpus: 1,
         account: jobs.accounts.of(user).map(|user| user.account),
     }
 }
