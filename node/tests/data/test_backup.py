@@ -3,9 +3,12 @@
 import os
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from labs import DataCase
 from lab import until
+
+import tiers
 
 TRAINING = """
 echo "epoch 1"; head -c 3000000 /dev/urandom > weights.bin; ln -s weights.bin latest; seq 10000
@@ -36,6 +39,43 @@ class Backup(DataCase):
             self.lab.kill(node)
             subprocess.run(["chmod", "-R", "u+w", self.lab.home(node)], check=True)
             shutil.rmtree(self.lab.home(node))
+
+    def test_backups_of_several_nodes_into_one_place_are_all_whole(self):
+        self.start("a", "b", "c")
+        place = self.lab.shared / "backup"
+
+        def back_up(node):
+            for number in range(3):
+                rows = self.lab.base / f"rows-{node}"
+                rows.write_text(f"{node},{number}\n" * 50_000)
+                self.lab.run(node, "dataset", "add", f"rows-{node}", rows)
+                self.lab.run(node, "backup", place, "--keep", "1")
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(back_up, "abc"))
+        self.assertEqual([path.suffix for path in (place / "backups").iterdir()], [".json"])
+        self.ok("restore", place, "--check")
+
+    def test_a_backup_waits_while_another_node_has_the_place(self):
+        self.start("a")
+        lock = self.lab.shared / "backup/backups/0000.lock"
+        lock.parent.mkdir(parents=True)
+        lock.write_text("1")
+        command = self.lab.command("a", "backup", lock.parent.parent)
+        with subprocess.Popen(command, env=self.lab.environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as backup:
+            self.assertIn("node 0000", backup.stderr.readline())
+            self.assertEqual(list(lock.parent.glob("*.json")), [])
+            # In the thorough run, its node has died.
+            if not tiers.IS_THOROUGH:
+                lock.unlink()
+        self.assertEqual((backup.returncode, [path.suffix for path in lock.parent.iterdir()]), (0, [".json"]))
+
+    def test_a_dataset_without_any_file_gets_a_warning(self):
+        self.start("a")
+        (mount := self.lab.base / "data/mnt/images").mkdir(parents=True)
+        self.assertIn("no file; is a disk not mounted?", self.lab.call("a", "dataset", "add", "images", mount.parent).stderr)
+        (mount / "empty").touch()
+        self.assertNotIn("warning", self.lab.call("a", "dataset", "add", "images", mount.parent).stderr)
 
     def test_a_cluster_is_restored_after_all_nodes_are_destroyed(self):
         self.start("a", "b", "c")

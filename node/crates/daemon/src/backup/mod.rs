@@ -4,6 +4,7 @@
 
 mod contents;
 mod extract;
+mod lock;
 mod mounts;
 mod opened;
 mod repository;
@@ -34,7 +35,7 @@ pub struct Backups {
     versions: Arc<Versions>,
     signer: Identity,
     /// Held during a backup.
-    running: tokio::sync::Mutex<()>,
+    running: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Backups {

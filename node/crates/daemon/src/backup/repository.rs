@@ -1,5 +1,6 @@
 //! The layout of a place with backups. `files/ab/HASH` has each content once, for all backups. `backups/NAME.json` is
 //! written last, so only complete backups have one. It names an index, which has a line `KIND HASH SIZE` for each file.
+//! `backups/NODE.lock` exists while that node makes a backup (`lock.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -154,6 +155,14 @@ impl Repository {
         let content = (ContentId::of(&bytes), bytes.len() as u64);
         self.objects.put(&self.place, &path_of(content.0), bytes).await.map_err(store_failed)?;
         Ok(content)
+    }
+
+    /// Fails if a file of a new backup has gone meanwhile. A node before 0.6.0 removes files without taking the lock.
+    pub(super) async fn check_complete(&self, info: &BackupInfo) -> Result<(), NodeError> {
+        let (index, stored) = (self.index(info).await?, self.stored().await?);
+        let Some((id, _)) = index.contents().find(|(id, _)| !stored.contains_key(id)) else { return Ok(()) };
+        let what = format!("{} was removed from {} meanwhile", path_of(id), self.place);
+        Err(NodeError::Unavailable(format!("no backup was made: {what}; repeat the command")))
     }
 
     /// Makes a backup complete. Its files are durable before its description exists.

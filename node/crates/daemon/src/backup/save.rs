@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::DirBuilderExt as _;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::backup::{BackupInfo, BackupRequest, BackupResult};
@@ -17,6 +18,7 @@ use proto::snapshot::{Reading, SnapshotPart};
 use proto::{ContentId, Manifest, NodeId, codec};
 
 use super::contents::affected;
+use super::lock::PlaceLock;
 use super::repository::{BackupIndex, Content, FORMAT, Repository, path_of, store_failed, time_of};
 use super::{Backups, Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
 use crate::blob_link::BlobLink;
@@ -74,12 +76,31 @@ impl Backups {
         on_wait: OnWait,
     ) -> Result<BackupResult, NodeError> {
         let busy = |_| NodeError::Invalid("this node is making a backup already; wait until it ends".to_owned());
-        let (context, _turn) = (&*self.context, self.running.try_lock().map_err(busy)?);
+        let (context, turn) = (&*self.context, self.running.clone().try_lock_owned().map_err(busy)?);
         let retry_for = request.retry_for_s.map(Duration::from_secs);
-        let repository = Repository::open(&context.home, &request.place)?.with_retries(retry_for, on_wait);
+        let on_wait = Arc::new(on_wait);
+        let on_retry = on_wait.clone();
+        let repository = Repository::open(&context.home, &request.place)?;
+        let repository = repository.with_retries(retry_for, Box::new(move |why| on_retry(why)));
         let (home, place) = (context.home.clone(), request.place.clone());
         blocking(move || super::mounts::check(&home, &place)).await?;
-        let newest = check_place(context, &repository).await?;
+        // Nothing is written into the place of another cluster, not even a lock.
+        check_place(context, &repository).await?;
+        let lock = PlaceLock::take(&repository, (context.me, turn), on_wait).await?;
+        let result = lock.hold(Box::pin(self.save_locked(&repository, &lock, request, report))).await;
+        lock.release().await;
+        result
+    }
+
+    async fn save_locked(
+        &self,
+        repository: &Repository,
+        lock: &PlaceLock,
+        request: &BackupRequest,
+        report: OnProgress<'_>,
+    ) -> Result<BackupResult, NodeError> {
+        let context = &*self.context;
+        let newest = check_place(context, repository).await?;
         self.versions.catch_up().await?;
         let (dir, providers) = (context.home.backup_scratch(), context.event_loop.providers().await?);
         let _ = std::fs::remove_dir_all(&dir);
@@ -87,11 +108,13 @@ impl Backups {
         context.store.check_room()?;
         let link = context.blob_link.to_store(BlobStore::open(&dir)?.without_packs());
         let stored = repository.stored().await?;
-        let mut run = BackupRun { context, repository: &repository, link, providers, stored, report, new_bytes: 0 };
+        let mut run = BackupRun { context, repository, link, providers, stored, report, new_bytes: 0 };
         let saved = self.save_all(&mut run, request).await;
         let _ = std::fs::remove_dir_all(&dir);
         // The names give the order, also after a clock was set back.
         let backup = BackupInfo { name: name_after(newest.as_deref()), ..saved? };
+        lock.check().await?;
+        repository.check_complete(&backup).await?;
         repository.commit(&backup).await?;
         let (home, place) = (context.home.clone(), request.place.clone());
         if let Err(error) = blocking(move || Ok(super::mounts::remember(&home, &place))).await? {
