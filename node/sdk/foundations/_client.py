@@ -11,7 +11,7 @@ import os
 import sys
 from abc import ABC, abstractmethod
 
-from . import _home
+from . import _home, _restarts
 from ._errors import DaemonError, DaemonTimeoutError, NoDaemonError, NotFoundError, RefusedError
 
 TYPE_CHECKING = False
@@ -79,13 +79,77 @@ class SocketTransport(Transport):
         self._address = address
 
     def send(self, method: str, path: str, body: Optional[bytes], timeout_s: float, stream: bool) -> Response:
-        """Sends a request, as described in `Transport`."""
+        """Sends a request, as described in `Transport`. In a job, it waits for a daemon that restarts."""
+        # A caller with a short time limit can do without the response.
+        if self._address is not None or timeout_s < TIMEOUT_S or not _restarts.is_in_job():
+            return self._send_once(method, path, body, timeout_s, stream, {})
+        wait = _restarts.RestartWait()
+        response = self._send_patiently(method, path, body, timeout_s, stream, wait)
+        # The readers of a stream without an end know how to continue it.
+        if stream and method == "GET" and path != "/events" and "follow=1" not in path:
+            response.chunks = self._continued(response.chunks, path, timeout_s, wait)
+        return response
+
+    def _send_patiently(
+        self, method: str, path: str, body: Optional[bytes], timeout_s: float, stream: bool, wait: _restarts.RestartWait
+    ) -> Response:
+        # The routes of MLflow do not recognize a repeated request.
+        may_repeat = method != "POST" or not path.startswith("/api/")
+        while True:
+            try:
+                response = self._send_once(method, path, body, timeout_s, stream, wait.headers)
+                if stream and response.status < 400:
+                    return response
+                content = response.read()
+            except NoDaemonError as error:
+                # A new socket is closed to other users for a moment.
+                if (getattr(error, "is_denied", False) and not wait.has_begun) or not wait.after_no_daemon():
+                    raise
+            except DaemonError as error:
+                if not (may_repeat and _is_lost_connection(error) and wait.after_lost_connection()):
+                    raise
+            else:
+                response.chunks = iter([content])
+                if response.status < 400 or not wait.after_refusal(_error_fields(content, response.status)[0]):
+                    return response
+
+    def _continued(self, chunks: Iterator[bytes], path: str, timeout_s: float, wait: _restarts.RestartWait) -> Iterator[bytes]:
+        """The pieces of a download. After a restart, it is read again, and must begin with the same bytes."""
+        from zlib import crc32
+
+        count, checksum = 0, 0
+        while True:
+            to_skip, of_skipped = count, 0
+            try:
+                for piece in chunks:
+                    known, piece = piece[:to_skip], piece[to_skip:]
+                    to_skip, of_skipped = to_skip - len(known), crc32(known, of_skipped)
+                    if known and not to_skip and of_skipped != checksum:
+                        raise DaemonError("{} has changed while the daemon restarted".format(path))
+                    count, checksum = count + len(piece), crc32(piece, checksum)
+                    if piece:
+                        yield piece
+                if to_skip:
+                    raise DaemonError("{} has changed while the daemon restarted".format(path))
+                return
+            except DaemonError as error:
+                if not (_is_lost_connection(error) and wait.after_lost_connection()):
+                    raise
+            response = self._send_patiently("GET", path, None, timeout_s, True, wait)
+            if response.status >= 400:
+                raise _refused_error(response)
+            chunks = response.chunks
+
+    def _send_once(
+        self, method: str, path: str, body: Optional[bytes], timeout_s: float, stream: bool, of_job: Dict[str, str]
+    ) -> Response:
         from . import _http
 
         # Read for each request, because a daemon that was started again has a new token.
         address = self._address or _home.find()
         token = _personal_token()
         connection, headers = self._connect(address, timeout_s)
+        headers.update(of_job)
         headers[CONTEXT_HEADER] = name_context()
         if token:
             headers["Authorization"] = "Bearer " + token
@@ -134,7 +198,9 @@ class SocketTransport(Transport):
                 pass
         if is_denied:
             text = "the daemon in {} belongs to another user; set FNODE_HOME to the data directory of your own node"
-            raise NoDaemonError(text.format(address.home))
+            denied = NoDaemonError(text.format(address.home))
+            denied.is_denied = True
+            raise denied
         raise NoDaemonError("{} (no fnode daemon runs in {}: fnode start)".format(NO_SERVER, address.home))
 
     @staticmethod
@@ -366,17 +432,27 @@ def _daemon_error(error: Exception, address: _home.Address, timeout_s: float) ->
     return DaemonError("the daemon in {} {}".format(address.home, error))
 
 
+def _is_lost_connection(error: DaemonError) -> bool:
+    cause = error.__cause__
+    return not isinstance(error, DaemonTimeoutError) and (isinstance(cause, OSError) or "closed the connection" in str(cause))
+
+
 def _is_timeout(error: Exception) -> bool:
     # Before Python 3.10, `socket.timeout` is not a `TimeoutError`.
     return isinstance(error, TimeoutError) or type(error).__name__ == "timeout"
 
 
-def _refused_error(response: Response) -> RefusedError:
+def _error_fields(content: bytes, status: int) -> Tuple[str, str, str]:
+    """The code, the message and the hint in the body of an error."""
     try:
-        error = json.loads(response.read().decode("utf-8"))["error"]
-        code, message, hint = error["code"], error["message"], error.get("hint", "")
+        error = json.loads(content.decode("utf-8"))["error"]
+        return error["code"], error["message"], error.get("hint", "")
     except (ValueError, KeyError, TypeError):
-        code, message, hint = "unknown", "the daemon answered with status {}".format(response.status), "see its log"
+        return "unknown", "the daemon answered with status {}".format(status), "see its log"
+
+
+def _refused_error(response: Response) -> RefusedError:
+    code, message, hint = _error_fields(response.read(), response.status)
     kind = NotFoundError if response.status == 404 else RefusedError
     return kind(response.status, code, message, hint)
 

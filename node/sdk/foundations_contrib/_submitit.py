@@ -90,7 +90,7 @@ class FnodeJob(core.Job):
 
     def cancel(self, check: bool = True) -> None:
         """Stops the job. With `check`, errors of the node are raised."""
-        from foundations import DaemonError, _client
+        from foundations import DaemonError, _client, _restarts
 
         try:
             _client.default().stop(_own_id(self.job_id))
@@ -205,7 +205,9 @@ class FnodeExecutor(core.Executor):
         from foundations import DaemonError, _client
 
         try:
-            _client.default_with_timeout(5).request("GET", "/node")
+            # In a job, the daemon may only be restarting.
+            if not _restarts.is_in_job():
+                _client.default_with_timeout(5).request("GET", "/node")
         except DaemonError:
             return -1
         return 2

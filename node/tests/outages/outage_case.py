@@ -32,8 +32,8 @@ class OutageCase(unittest.TestCase):
             self.lab.start(node, "--cpus", "1", variables={"FNODE_LOST_AFTER": lost_after})
         self.lab.meet()
 
-    def submit(self, name, *options, script=TRAINING):
-        options = ["--no-bundle", "--project", "p", "--name", name, "--cpus", "0.1", *options]
+    def submit(self, name, *options, script=TRAINING, cpus="0.1"):
+        options = ["--no-bundle", "--project", "p", "--name", name, "--cpus", cpus, *options]
         return self.lab.json("a", "submit", *options, "--", "sh", "-c", script, name, self.lab.shared)["id"]
 
     def train_on_b(self, **jobs):

@@ -88,6 +88,9 @@ pub struct Version {
     /// The node on which that job has run, if it has added the version itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<NodeId>,
+    /// The id of the request that has added it, if that came from a job. A repeated request finds its version by this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 impl Default for Version {
@@ -104,6 +107,7 @@ impl Default for Version {
             job: String::new(),
             source: String::new(),
             worker: None,
+            request: None,
         }
     }
 }

@@ -13,6 +13,11 @@ pub const ATTEMPT_HEADER: &str = "fnode-attempt";
 /// Response header of a log: the position of the first byte of the response in the log.
 pub const OFFSET_HEADER: &str = "fnode-offset";
 
+/// Request header of a client in a job: a UUID of version 7 that stays the same when the request is sent again.
+pub const REQUEST_HEADER: &str = "fnode-request";
+/// Request header that marks a request which may have arrived before, because its response was lost.
+pub const REPEATED_HEADER: &str = "fnode-repeated";
+
 /// Request header with a random challenge. A client on loopback sends it before its token, to check that it talks to
 /// the right node.
 pub const CHALLENGE_HEADER: &str = "fnode-challenge";

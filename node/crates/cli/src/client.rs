@@ -2,6 +2,8 @@
 //! with the token from `api.json`, or else to the socket of a node that serves the whole machine. One connection is
 //! used for all requests.
 
+pub(crate) mod restarts;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -22,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, UnixStream};
 
+use self::restarts::{JobRequest, RestartWait};
 use super::error::CliError;
 use super::versions::pinning;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
@@ -36,6 +39,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(90);
 const PROOF_TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of a response in memory. The largest is the list of files of a dataset.
 const ANSWER_BYTES_MAX: usize = proto::codec::MANIFEST_MAX + proto::codec::HEADER_LEN;
+
+/// The beginning of [`CliError::Broken`] for a connection that has ended too early.
+const CLOSED: &str = "closed the connection";
 
 /// A command shows the warning of its node once, although each response has it.
 static WARNED: Once = Once::new();
@@ -63,6 +69,10 @@ pub struct Client {
     upgrade: Option<&'static str>,
     /// The value of [`CONTEXT_HEADER`].
     context: Option<HeaderValue>,
+    /// Whether the command runs in a job of this daemon, and so waits for its restart.
+    is_in_job: bool,
+    /// In a job, the request that is being sent.
+    request: Option<JobRequest>,
 }
 
 /// The socket of a node that serves several users of this machine.
@@ -102,6 +112,15 @@ impl Client {
         Self { personal_token: token.filter(|token| !token.is_empty()), ..self }
     }
 
+    /// Lets the client wait for a restart of the daemon, if the command runs in one of its jobs.
+    pub(crate) fn with_job(self, variables: crate::settings::Variables<'_>) -> Self {
+        Self { is_in_job: restarts::is_in_job(&self.home, variables), ..self }
+    }
+
+    pub(crate) fn is_in_job(&self) -> bool {
+        self.is_in_job
+    }
+
     /// Tells the node whose work a name means first, and whether the command changes that work.
     pub(crate) fn with_names(self, change: bool) -> Self {
         let project = super::project_or_default(None)
@@ -119,6 +138,7 @@ impl Client {
     /// Creates another client for the same daemon, with its own connection.
     pub(crate) fn another(&self) -> Self {
         let another = Self { any_version: self.any_version, context: self.context.clone(), ..Self::new(&self.home) };
+        let another = Self { is_in_job: self.is_in_job, ..another };
         another.with_shared(self.shared.clone()).with_token(self.personal_token.clone())
     }
 
@@ -141,7 +161,7 @@ impl Client {
         let bytes = serde_json::to_vec(body).map_err(|error| self.broken(format!("was sent {error}")))?;
         let response = client.send_bytes(Method::POST, path, "application/json", bytes.into()).await?;
         let switched = hyper::upgrade::on(response).await;
-        switched.map(TokioIo::new).map_err(|_| self.broken("closed the connection".to_owned()))
+        switched.map(TokioIo::new).map_err(|_| self.broken(CLOSED.to_owned()))
     }
 
     /// Sends a `GET` request and returns the JSON of the response.
@@ -191,11 +211,39 @@ impl Client {
                 Bytes::from(pinning::pinned(self, path, bytes).await?)
             }
         };
-        let response = self.send_bytes(method, path, "application/json", bytes).await?;
-        self.read_json(response).await
+        self.exchange(method, path, "application/json", bytes).await
     }
 
-    /// Sends a request with this body. The request is repeated if the daemon has closed the idle connection.
+    /// Sends a request with this body and returns the JSON of the response.
+    pub(crate) async fn exchange<T: DeserializeOwned>(
+        &mut self,
+        method: Method,
+        path: &str,
+        content_type: &'static str,
+        bytes: Bytes,
+    ) -> Result<T, CliError> {
+        let answer = self.send_and_read(method, path, content_type, bytes).await?;
+        self.parse(&answer)
+    }
+
+    async fn send_and_read(
+        &mut self,
+        method: Method,
+        path: &str,
+        content_type: &'static str,
+        bytes: Bytes,
+    ) -> Result<Bytes, CliError> {
+        let mut wait = RestartWait::default();
+        loop {
+            let response = self.send_patiently(&mut wait, &method, path, content_type, &bytes).await?;
+            match self.read_all(response).await {
+                Err(error) if wait.pause(self, &error).await => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Sends a request with this body, and leaves the body of the response to the caller.
     pub(crate) async fn send_bytes(
         &mut self,
         method: Method,
@@ -203,12 +251,33 @@ impl Client {
         content_type: &'static str,
         bytes: Bytes,
     ) -> Result<Response<Incoming>, CliError> {
+        self.send_patiently(&mut RestartWait::default(), &method, path, content_type, &bytes).await
+    }
+
+    /// In a job, the request is repeated while the daemon restarts. Elsewhere, only if it has closed the idle connection.
+    async fn send_patiently(
+        &mut self,
+        wait: &mut RestartWait,
+        method: &Method,
+        path: &str,
+        content_type: &'static str,
+        bytes: &Bytes,
+    ) -> Result<Response<Incoming>, CliError> {
         let body = || Full::new(bytes.clone()).map_err(|never| match never {}).boxed();
+        if self.is_in_job {
+            loop {
+                self.request = Some(wait.request());
+                match self.send(method.clone(), path, content_type, body()).await {
+                    Err(error) if wait.pause(self, &error).await => {}
+                    response => return response,
+                }
+            }
+        }
         let was_open = self.sender.is_some();
         match self.send(method.clone(), path, content_type, body()).await {
             // The daemon may have been restarted since the last request. A new connection shows whether it really
             // failed.
-            Err(CliError::Broken { .. }) if was_open => self.send(method, path, content_type, body()).await,
+            Err(CliError::Broken { .. }) if was_open => self.send(method.clone(), path, content_type, body()).await,
             response => response,
         }
     }
@@ -221,6 +290,7 @@ impl Client {
         content_type: &'static str,
         body: Body,
     ) -> Result<Response<Incoming>, CliError> {
+        let of_job = self.request.take();
         // With an empty id or name, the path would have another meaning.
         if path.split('?').next().is_some_and(|path| path.ends_with('/') || path.contains("//")) {
             return Err(CliError::usage("an id or a name is empty", "write an id or a name"));
@@ -248,6 +318,9 @@ impl Client {
         if let Some(context) = &self.context {
             headers.insert(CONTEXT_HEADER, context.clone());
         }
+        if let Some(of_job) = of_job {
+            of_job.add_to(headers);
+        }
         if let Some(protocol) = self.upgrade {
             headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(UPGRADE, HeaderValue::from_static(protocol));
@@ -258,7 +331,7 @@ impl Client {
         };
         let response = match tokio::time::timeout(limit, sent).await {
             Ok(Ok(response)) => response,
-            Ok(Err(_)) => return Err(self.broken("closed the connection".to_owned())),
+            Ok(Err(_)) => return Err(self.broken(CLOSED.to_owned())),
             Err(_) => return Err(self.broken(format!("did not respond within {} s", ANSWER_MAX.as_secs()))),
         };
         self.sender = Some(sender);
@@ -292,7 +365,7 @@ impl Client {
                 }
             }
         }
-        Err(self.broken("closed the connection while it copied the files".to_owned()))
+        Err(self.broken(format!("{CLOSED} while it copied the files")))
     }
 
     /// A damaged token is an error. The node would ignore it, and the program would get the rights of its account.
@@ -307,21 +380,23 @@ impl Client {
 
     /// Reads the JSON of a response.
     pub(crate) async fn read_json<T: DeserializeOwned>(&self, response: Response<Incoming>) -> Result<T, CliError> {
-        let bytes = self.read_all(response).await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.broken(format!("sent an invalid response ({error})")))
+        self.parse(&self.read_all(response).await?)
+    }
+
+    fn parse<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CliError> {
+        serde_json::from_slice(bytes).map_err(|error| self.broken(format!("sent an invalid response ({error})")))
     }
 
     /// Sends a `GET` request and returns the raw body of the response.
     pub(crate) async fn get_bytes(&mut self, path: &str) -> Result<Bytes, CliError> {
-        let response = self.open(path).await?;
-        self.read_all(response).await
+        self.send_and_read(Method::GET, path, "application/json", Bytes::new()).await
     }
 
     async fn read_all(&self, response: Response<Incoming>) -> Result<Bytes, CliError> {
         let read = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
         match tokio::time::timeout(ANSWER_MAX, read).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
-            _ => Err(self.broken("closed the connection during a response".to_owned())),
+            _ => Err(self.broken(format!("{CLOSED} during a response"))),
         }
     }
 
@@ -394,8 +469,7 @@ impl Client {
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
     {
-        let (sender, connection) =
-            handshake(TokioIo::new(stream)).await.map_err(|_| self.broken("closed the connection".to_owned()))?;
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| self.broken(CLOSED.to_owned()))?;
         // An error of the connection is also returned by the request.
         tokio::spawn(async move { drop(connection.with_upgrades().await) });
         Ok(sender)

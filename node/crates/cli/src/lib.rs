@@ -165,7 +165,8 @@ fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
         (SettingOrigin::Default, None) => Some(SharedSocket { path: SHARED_SOCKET.into(), when: When::NoDaemon }),
         (_, None) => None,
     };
-    Client::new(&home.value).with_shared(shared).with_token(variables("FNODE_TOKEN")).with_names(false)
+    let client = Client::new(&home.value).with_shared(shared).with_job(variables);
+    client.with_token(variables("FNODE_TOKEN")).with_names(false)
 }
 
 /// The user for jobs and notes from the environment. Inside a job, this is the user of the job. Empty: the calling

@@ -34,6 +34,7 @@ mod pipelines;
 mod pools;
 mod queue;
 mod reasons;
+mod repeats;
 mod routes;
 mod scheduled_work;
 mod schedules;

@@ -105,8 +105,10 @@ pub(crate) fn alert_route() -> Route {
 
 async fn alert(node: NodeHandle, Path(id): Path<String>, ValidJson(alert): ValidJson<JobAlert>) -> ApiResult<Done> {
     let id = crate::lookup::job_id(&node, &id).await?;
-    // Nobody listens while the node shuts down.
-    let _ = node.alerts().send((id, alert));
+    // An alert leaves no trace, so a repeated one may have been sent. Nobody listens while the node shuts down.
+    if !crate::repeats::is_repeated() {
+        let _ = node.alerts().send((id, alert));
+    }
     Ok(done("alert", To::Job(id), format!("the webhooks will get the alert of job {id}")))
 }
 

@@ -10,15 +10,17 @@ This is the only module of the folder that uses the files and the connection of 
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from hashlib import sha256
 
-from .. import _context
+from .. import _client, _context, _restarts
 from .._cache.storage import container, daemon, entry_files, writer
+from .._errors import DaemonError
 from .._functions import pickler
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Optional, Sequence
+    from typing import Any, Callable, Dict, Optional, Sequence
 
 # Time in seconds after which a value expires. No graph waits that long.
 _EXPIRES_AFTER_S = 7 * 24 * 3600.0
@@ -27,6 +29,8 @@ RECEIVE_MAX_S = 10.0
 _RETRY_INTERVAL_S = 0.05
 # Factors for the response time of the daemon, because it first copies the value.
 _SEND_PATIENCE, _FETCH_PATIENCE = 10, 20
+# Maximum number of restarts of the daemon that one request outlives.
+_RESTARTS_MAX = 2
 # Number of values that are deleted at the same time.
 _DELETE_THREADS = 8
 
@@ -60,8 +64,7 @@ def send(key: str, value: Any, description: str) -> int:
         "expires_unix_ms": now + int(_EXPIRES_AFTER_S * 1000),
     }
     try:
-        handover = writer.PendingEntry(record, None, key_for("transfer"), packed)
-        response = daemon.connection().request(handover.request(), _SEND_PATIENCE * daemon.RESPONSE_TIMEOUT_S)
+        response = _request(lambda: writer.PendingEntry(record, None, key_for("transfer"), packed).request(), _SEND_PATIENCE)
     except (daemon.DaemonUnavailableError, OSError) as error:
         raise TransferError("the node did not store {}: {}".format(description, error)) from None
     if "error" in response:
@@ -115,6 +118,18 @@ def read_value(data: bytes) -> Any:
     return container.unpack(memoryview(bytearray(data)))[0]
 
 
+def _request(make: Callable[[], Dict[str, Any]], patience: int) -> Dict[str, Any]:
+    """Sends a request that may be repeated. In a job, it waits for a daemon that restarts."""
+    for _ in range(_RESTARTS_MAX if _restarts.is_in_job() else 0):
+        try:
+            return daemon.connection().request(make(), patience * daemon.RESPONSE_TIMEOUT_S)
+        except daemon.DaemonUnavailableError:
+            # This request waits. A daemon opens the socket of the cache before it answers.
+            with suppress(DaemonError):
+                _client.default().request("GET", "/node")
+    return daemon.connection().request(make(), patience * daemon.RESPONSE_TIMEOUT_S)
+
+
 def _pack(value: Any) -> container.Container:
     try:
         container.check_reusable(value)
@@ -124,13 +139,15 @@ def _pack(value: Any) -> container.Container:
 
 
 def _find(key: str, timeout_s: float) -> entry_files.StoredEntry:
-    deadline = time.monotonic() + timeout_s
+    deadline = None
     while True:
         found = entry_files.read(key)
         if found is None and _fetch(key):
             found = entry_files.read(key)
         if found is not None:
             return found
+        # The first try may have waited for a restart of the daemon.
+        deadline = deadline or time.monotonic() + timeout_s
         if time.monotonic() >= deadline:
             raise TransferError("no reachable node has the value {}".format(key))
         time.sleep(_RETRY_INTERVAL_S)
@@ -146,7 +163,7 @@ def _fetch(key: str) -> bool:
         "quiet": True,
     }
     try:
-        response = daemon.connection().request({"ask": question}, _FETCH_PATIENCE * daemon.RESPONSE_TIMEOUT_S)
+        response = _request(lambda: {"ask": question}, _FETCH_PATIENCE)
         if "hit" in response:
             return True
         if "compute" in response:

@@ -313,7 +313,10 @@ pub(super) async fn wait_quietly(
     loop {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let seconds = left.map_or(WAIT_S, |left| left.as_secs().clamp(1, WAIT_S));
-        let response = client.get::<JobDetails>(&format!("/jobs/{}/wait?timeout_s={seconds}", segment(id))).await;
+        // In a job, the client itself waits for a daemon that restarts.
+        let limit = left.filter(|_| client.is_in_job()).map_or(Duration::MAX, |left| left + RECONNECT_QUIETLY);
+        let route = format!("/jobs/{}/wait?timeout_s={seconds}", segment(id));
+        let Ok(response) = tokio::time::timeout(limit, client.get::<JobDetails>(&route)).await else { return Ok(None) };
         match response {
             Ok(job) if job.line.state.is_final() => return Ok(Some(job)),
             Ok(job) if job.line.waits_for_storage && !std::mem::replace(&mut is_explained, true) => {

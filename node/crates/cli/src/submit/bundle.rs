@@ -227,7 +227,13 @@ pub(crate) async fn upload(
     bar.set_length(total);
     let wanted = wanted.iter().map(|(id, path, size)| (*id, path.as_path(), *size));
     for (id, path, size) in batches::send(client, wanted, response.batch_bytes_max, &bar).await? {
-        let stored = put(client, id, path, size, &bar).await.map_err(|error| changed(error, path))?;
+        let mut wait = crate::client::restarts::RestartWait::default();
+        let stored = loop {
+            match put(client, id, path, size, &bar).await {
+                Err(error) if size > IN_MEMORY_MAX && wait.pause(client, &error).await => {}
+                stored => break stored.map_err(|error| changed(error, path))?,
+            }
+        };
         if stored.content != id {
             return Err(client.broken(format!("stored {} with another hash", path.display())));
         }

@@ -155,8 +155,8 @@ pub(super) async fn store(
         })?;
     bar.finish_and_clear();
     let manifest = surveyed.encoded.clone().into();
-    let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
-    let answer: BundleResponse = client.read_json(response).await?;
+    let answer: BundleResponse =
+        client.exchange(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
     bundle::upload(client, &surveyed, &answer, is_quiet).await?;
     Ok(answer.manifest)
 }

@@ -7,7 +7,6 @@ use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use http_body_util::BodyExt as _;
 use indicatif::ProgressBar;
 use proto::blob::{FileKind, os_path};
 use proto::version::{AssetKind, Pattern};
@@ -205,9 +204,9 @@ async fn fill(
         }
     } else {
         let route = format!("/blobs/{content}");
-        let mut body = client.open(&route).await?.into_body();
-        while let Some(Ok(frame)) = body.frame().await
-            && write(frame.data_ref().map_or(&[], |data| data))
+        let mut body = crate::client::restarts::Download::open(client, &route).await?;
+        while let Some(data) = body.next(client).await?
+            && write(&data)
         {}
     }
     if written.is_ok() && hasher.finalize() != content.0 {

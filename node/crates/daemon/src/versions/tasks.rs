@@ -27,6 +27,7 @@ pub enum Polled<T> {
 /// `NodeError` cannot be cloned, so this has what its users distinguish.
 #[derive(Clone)]
 enum TaskFailure {
+    Closing,
     DiskFull { dir: std::path::PathBuf, need: u64, free: u64 },
     Unreachable(String),
     Invalid(String),
@@ -100,6 +101,7 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
         }
         now.map_err(|failure| match failure {
             TaskFailure::DiskFull { dir, need, free } => blobs::BlobError::DiskFull { dir, need, free }.into(),
+            TaskFailure::Closing => NodeError::Closing,
             TaskFailure::Unreachable(what) => NodeError::Unreachable(what),
             TaskFailure::Invalid(text) => NodeError::Invalid(text),
         })
@@ -147,6 +149,7 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
                     TaskFailure::DiskFull { dir, need, free }
                 }
                 NodeError::Unreachable(what) => TaskFailure::Unreachable(what),
+                NodeError::Closing => TaskFailure::Closing,
                 error => TaskFailure::Invalid(error.to_string()),
             });
             lock(&all).remove(&key);

@@ -38,6 +38,7 @@ use crate::mlflow::{self, Mlflow};
 use crate::page::origins::ToolOwner;
 use crate::page::{assets, tool_login, tools};
 use crate::people::audit::Visit;
+use crate::repeats;
 use crate::routes::router;
 use crate::state::RouterState;
 use crate::workspaces::browser;
@@ -171,7 +172,9 @@ impl Responder {
         let mut response = if mlflow::serves(request.uri().path()) {
             self.call_mlflow(caller, local, request, &mut visit).await
         } else {
-            run_upgrade(self.call_handler(caller, request, &mut visit).await.into_response())
+            let (of_job, method) = (repeats::JobRequest::of(request.headers()), request.method().clone());
+            let handler = async { self.call_handler(caller, request, &mut visit).await.into_response() };
+            run_upgrade(of_job.run(&self.shared.api.node, method, handler).await)
         };
         visit.end(&response);
         // An error about a full disk needs no second line.
@@ -347,6 +350,9 @@ impl Responder {
         let names = name_context(&head.headers).unwrap_or_default();
         let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?.with_names(names));
         let found = self.authorize((&caller, &rights), &mut head, visit).await?;
+        if let Some(found) = &found {
+            repeats::check(&found.action(), &found.target())?;
+        }
         self.note_request(&caller, &head).await?;
         let is_anonymous = matches!(caller, Caller::Anonymous { .. });
         let mut request = Request::from_parts(head, body);

@@ -20,6 +20,7 @@ use crate::auth::rights;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::view;
+use crate::repeats;
 use crate::routes::{Right, Route};
 use crate::state::RouterState;
 use crate::submission::{self, accept, change, check_secrets, checked_spec};
@@ -42,10 +43,13 @@ pub(crate) async fn start(
     caller: Caller,
     ValidJson(SweepRequest { mut job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
+    if let Some(response) = repeats::submitted(&node, &job.id).await? {
+        return Ok(axum::Json(response));
+    }
     submission::name_secrets(&node, &mut job);
     let (view, names) = view(&node).await?;
     let (group, mut spec) = checked_spec(&node, &caller, &job, &view, &names).await?;
-    let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
+    let group = group.or(repeats::request_id()).unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
     node.write_all(vec![make_sweep(&node, (group, &job), &mut spec, definition).await?]).await?;
     accept(&node, Some(group), spec, &view, &names).await
 }
@@ -214,6 +218,7 @@ pub(crate) async fn extend(
                 "try again in a moment",
             ));
         }
+        None if repeats::is_repeated() => return Err(repeats::unknown_outcome()),
         _ => {}
     }
     let count = added_count(&definition, &request, first)?;

@@ -34,7 +34,7 @@ use crate::lookup::files::StoredFiles;
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
 use crate::writers::WriterIndex;
-use crate::{storage_quota, turns};
+use crate::{repeats, storage_quota, turns};
 
 const NAMES_MAX: usize = 100_000;
 const VERSIONS_MAX: usize = 100_000;
@@ -94,7 +94,7 @@ impl Editing {
         let aliases: BTreeSet<&String> = self.history.aliases().keys().chain(&change.set_aliases).collect();
         check_limit(aliases.len(), ALIASES_MAX, "aliases for a name")?;
         for alias in &change.remove_aliases {
-            if !self.history.aliases().contains_key(alias) {
+            if !self.history.aliases().contains_key(alias) && !repeats::is_repeated() {
                 let hint = format!("see fnode {} show {}", self.kind, self.name);
                 return Err(ErrorBody::not_found(format!("{} has no alias {alias:?}", self.name), hint).into());
             }
@@ -195,6 +195,11 @@ pub(crate) async fn add(
     let change = ChangeAssetRequest { description, tags, set_aliases, metadata, ..ChangeAssetRequest::default() };
     // What was added last is the latest, so the content of an older version becomes a new one.
     let known = editing.history.versions().last().filter(|latest| latest.manifest == manifest).cloned();
+    version.request = repeats::request_id().map(|id| id.to_string());
+    let is_own = |it: &&Version| it.request.is_some() && it.request == version.request && it.manifest == manifest;
+    let of_earlier_try = editing.history.versions().iter().find(is_own).cloned();
+    let was_added = of_earlier_try.is_some();
+    let known = of_earlier_try.or(known);
     // A change that is refused must not use up a number.
     editing.events(&version, change.clone())?;
     if known.is_none() {
@@ -224,6 +229,7 @@ pub(crate) async fn add(
 
     let copy = second_copy(node, series.name(), manifest).await?;
     let version = version_info(&history, history.with_content(manifest).unwrap_or(&version));
+    let is_new = is_new || was_added;
     Ok(Json(AddVersionResponse { name, version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
 }
 

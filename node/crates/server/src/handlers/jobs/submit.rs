@@ -14,6 +14,7 @@ use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
+use crate::repeats;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
 use crate::trial_spec::{command_of_trial, spec_of_trial, spec_to_repeat};
 use crate::versions;
@@ -27,8 +28,14 @@ const SEARCHED_JOBS_MAX: usize = 1_000;
 pub(crate) async fn submit(
     node: NodeHandle,
     caller: Caller,
-    ValidJson(request): ValidJson<SubmitRequest>,
+    ValidJson(mut request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
+    if let Some(response) = repeats::submitted(&node, &request.id).await? {
+        return Ok(axum::Json(response));
+    }
+    if let Some(id) = repeats::request_id().filter(|_| request.id.is_empty()) {
+        request.id = id.to_string();
+    }
     let mut response = submission::submit(&node, &caller, &request).await?;
     if request.checkpoint.is_some() || request.node_count.is_some() {
         let given = Vec::from_iter(request.checkpoint.iter().chain(&request.more_checkpoints).map(String::as_str));
@@ -119,6 +126,9 @@ pub(crate) async fn rerun(
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RerunRequest>,
 ) -> ApiResult<SubmitResponse> {
+    if let Some(response) = repeats::submitted(&node, "").await? {
+        return Ok(axum::Json(response));
+    }
     node.membership().check_member()?;
     let id = job_id(&node, &id).await?;
     let (group, job) = job_records(&node, id).await?;
@@ -168,7 +178,7 @@ pub(crate) async fn rerun(
     versions::check_repeatable(&node, &spec).await?;
     submission::work::adopt(&node, &caller, &mut spec).await?;
     spec.user = acting_user::of_request(&caller).await?;
-    let mut response = accept(&node, None, spec, &view, &names).await?;
+    let mut response = accept(&node, repeats::request_id(), spec, &view, &names).await?;
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
@@ -281,6 +291,9 @@ pub(crate) async fn part(
     Path(id): Path<String>,
     ValidJson(request): ValidJson<PartRequest>,
 ) -> ApiResult<SubmitResponse> {
+    if let Some(response) = repeats::submitted(&node, "").await? {
+        return Ok(axum::Json(response));
+    }
     node.membership().check_member()?;
     let id = job_id(&node, &id).await?;
     let (group, job) = job_records(&node, id).await?;
@@ -304,5 +317,5 @@ pub(crate) async fn part(
         bundle_of(&node, &bundle.manifest.to_string()).await?;
     }
     let (view, names) = view(&node).await?;
-    accept(&node, None, spec, &view, &names).await
+    accept(&node, repeats::request_id(), spec, &view, &names).await
 }
