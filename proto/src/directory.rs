@@ -19,6 +19,12 @@ pub const INPUTS_FILE: &str = ".fnode-inputs";
 const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-report ended given gpu-share-exceeded \
     gpu-share-unenforced linked log log.times marks note paused points pruned restored runtime_info series tmp track warned work";
 
+/// Whether a file only carries the permissions or the times of the others. Users get those, and never see the file.
+#[must_use]
+pub fn is_metadata_file(path: &str) -> bool {
+    path == MODES_FILE || path == ORDER_FILE
+}
+
 #[must_use]
 pub fn is_of_node(name: &str) -> bool {
     name.starts_with(".fnode") || OF_NODE.split(' ').any(|own| own == name)

@@ -2,6 +2,7 @@
 //! them. So everything that reads the files of a job uses [`FileList`], which tells them apart.
 
 use crate::blob::{ContentId, FileKind, Manifest, ManifestFile};
+use crate::directory::is_metadata_file;
 
 /// Unrelated files below this size in bytes are often equal, such as those with `{}` or one number.
 const SMALL_BYTES: u64 = 256;
@@ -30,12 +31,14 @@ impl FileList {
     /// `is_saved` tells the paths of a checkpoint, which the outputs have as a whole, also with its submitted files.
     #[must_use]
     pub fn new(
-        submitted: Manifest,
+        mut submitted: Manifest,
         outputs: Manifest,
         artifacts: Vec<(String, ContentId, u64)>,
         is_saved: impl Fn(&str) -> bool,
     ) -> Self {
         let mut written = outputs;
+        submitted.files.retain(|file| !is_metadata_file(&file.path));
+        written.files.retain(|file| !is_metadata_file(&file.path));
         written.files.retain(|file| submitted.get(&file.path) != Some(file) || !is_saved(&file.path));
         let named = sorted(artifacts.into_iter().map(|(path, content, size)| ManifestFile {
             path,

@@ -22,6 +22,8 @@ SKIPS = [
     ("Python package, test_functions", "the history of the repository is missing"),
     # The machines of CI may have only one Python.
     ("environments, unequal machines", "it needs a second version of Python"),
+    # A container may have no writable control groups.
+    ("outages, (sick_node|builds)", "it needs the right to limit the .* of a control group"),
     # No test may fail for lack of internet.
     ("hub, Transformers", "it needs the Hub .*"),
     # Each scenario runs with one of the three engines.

@@ -340,7 +340,7 @@ def machine_tests() -> Iterator[Step]:
 
 def training_tests() -> Iterator[Step]:
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "gpu_jobs", "hardware", "machine", "place", "ranks", "results", "sbatch", "shared", "sharing", "temporary"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "gpu_jobs", "hardware", "killed_ranks", "machine", "modes", "place", "ranks", "results", "sbatch", "shared", "sharing", "temporary"])
     models = [SCIENCE, *UNITTEST[1:], "with_numpy"]
     yield with_nodes("training, served models", models, ["install science"], directory="node/tests/training")
     yield tool("training", tier=THOROUGH)
@@ -538,7 +538,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *rust_suites.simulations(),
         *release_tests(),
         *random_faults(tier >= THOROUGH),
-        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead", "clocks"]),
+        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead", "clocks", "restarts", "sick_node", "builds"]),
         *power_cuts(),
         *modules_of("node/tests/here", "fnode run", ["by_hand", "days", "habits", "run", "packages", "steps", "inputs"]),
         *system_tests(),

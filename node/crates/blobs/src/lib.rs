@@ -24,7 +24,7 @@ use std::sync::Arc;
 pub use directories::archive::{Archived, archive};
 pub use directories::ignore_files::is_ignored;
 pub use directories::manifests::{DATA_FILES_MAX, VERSION_FILES_MAX, fits_version, is_small_enough};
-pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped};
+pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped, modes_of_job};
 pub use directories::scan::PackProgress;
 pub use directories::survey::{DirSurvey, survey, survey_data};
 pub use directories::times::{Checkout, is_compiled, time_of_content};

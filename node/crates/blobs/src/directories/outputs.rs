@@ -41,8 +41,6 @@ pub struct Outputs {
     pub skipped_more: u64,
     /// The files of the bundle of which at most the permissions have changed.
     pub touched: Vec<String>,
-    /// The permissions of files and directories as the job has left them, except 644 and 755.
-    pub modes: BTreeMap<String, u32>,
 }
 
 /// A file that was not collected.
@@ -109,8 +107,7 @@ impl BlobStore {
     /// [`PackError`], for example if the disk is full. The files stay in the directory, and a later call can succeed.
     pub fn collect(&self, how: Collecting<'_>) -> Result<Outputs, PackError> {
         let (mut outputs, taken_ns) = (Outputs::default(), now_ns());
-        let mut modes = BTreeMap::new();
-        let mut found = walk_job(how.dir, how.has_ended, &mut modes, |odd| {
+        let mut found = walk_job(how.dir, how.has_ended, &mut BTreeMap::new(), |odd| {
             let (path, reason) = match odd {
                 PackError::Unreadable { ref source, .. } if !is_lasting(source) => return Err(odd),
                 odd => skip_reason(odd)?,
@@ -153,7 +150,7 @@ impl BlobStore {
             // Without the cache, the next call only reads all files again.
             let _ = scan.cache.save(self, &canonical(how.path));
         }
-        Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, modes, ..outputs })
+        Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, ..outputs })
     }
 
     /// Returns the positions of the files that can never be read.
@@ -188,6 +185,20 @@ impl BlobStore {
         scan.read(store, skip, |_| ()).map_err(|(_, error)| error)?;
         Ok(unreadable)
     }
+}
+
+/// The permissions of the files and directories of an ended job, except 644 and 755. Call it before anything is stored,
+/// because a large file then becomes a blob, and gets the permissions of the store.
+///
+/// # Errors
+/// [`PackError`]. A later call can succeed.
+pub fn modes_of_job(dir: &JobDirectory) -> Result<BTreeMap<String, u32>, PackError> {
+    let mut modes = BTreeMap::new();
+    walk_job(dir, true, &mut modes, |odd| match odd {
+        PackError::Unreadable { ref source, .. } if !is_lasting(source) => Err(odd),
+        odd => skip_reason(odd).map(drop),
+    })?;
+    Ok(modes)
 }
 
 /// Whether the file is gone, or belongs to somebody else. Waiting would not help then.

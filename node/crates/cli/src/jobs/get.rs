@@ -6,17 +6,18 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use http_body_util::BodyExt as _;
 use indicatif::ProgressBar;
 use proto::ByteSize;
-use proto::directory::{FETCHED_MARK, MODES_FILE, ORDER_FILE, is_in_repository};
+use proto::directory::{FETCHED_MARK, MODES_FILE, is_in_repository, is_metadata_file};
 use serde::Serialize;
 
 use super::find_job::find_job;
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
 use super::merge::Merge;
+use super::modes::Modes;
 use crate::args::GetArgs;
+use crate::client::restarts::{Download, RestartWait};
 use crate::client::{Client, query, segment};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -166,15 +167,23 @@ async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: 
         return Err(CliError::usage(format!("job {id} was submitted without {path}"), "name no PATH to get all files"));
     }
     let is_wanted = |file: &OutputFile| args.paths.is_empty() || args.paths.iter().any(|path| is_below(file, path));
-    sent.files.retain(|file| file.path != ORDER_FILE && is_wanted(file));
-    sent.total_bytes = sent.files.iter().map(|file| file.size_bytes).sum();
+    sent.files.retain(is_wanted);
     get_stored(client, sent, args, is_quiet).await
 }
 
-async fn get_stored(client: &mut Client, outputs: Outputs, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
+async fn get_stored(
+    client: &mut Client,
+    mut outputs: Outputs,
+    args: &GetArgs,
+    is_quiet: bool,
+) -> Result<Got, CliError> {
     let dest = destination(&outputs.job, args)?;
+    let modes = if args.submitted { Modes::default() } else { Modes::of(client, &outputs, args).await? };
+    outputs.files.retain(|file| !is_metadata_file(&file.path));
+    outputs.total_bytes = outputs.files.iter().map(|file| file.size_bytes).sum();
     let aside = copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?;
     let conflicts = deliver(client, &outputs.job, aside, outputs.files.iter().map(|it| it.path.as_str()), args).await?;
+    modes.apply(&dest, &outputs, &conflicts);
     let Outputs { job, files, total_bytes, removed, .. } = outputs;
     Ok(Got { job, dir: dest.display().to_string(), files: files.len(), total_bytes, removed, attempt: None, conflicts })
 }
@@ -335,14 +344,20 @@ pub(crate) async fn copy(
 /// are not fetched again. The query selects the files.
 async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
     let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
-    let response = client.open(&route).await?;
     let bar = bar("from other nodes", is_quiet);
     let take = |FetchEvent { bytes_done, bytes_total, done, error }| {
         bar.set_length(bytes_total);
         bar.set_position(bytes_done);
         error.map_or(Ok(done.then(|| bar.finish_and_clear())), |error| Err(CliError::Refused(error)))
     };
-    client.follow(response, take).await
+    let mut wait = RestartWait::default();
+    loop {
+        let response = client.open(&route).await?;
+        match client.follow(response, &take).await {
+            Err(error) if wait.pause(client, &error).await => {}
+            result => return result,
+        }
+    }
 }
 
 /// Leaves the complete file, or none. The inner result is about the user's disk. It is false if the content does not
@@ -359,15 +374,13 @@ async fn write(
         Err(error) => return Ok(Err(error)),
     };
     let route = format!("/blobs/{}", segment(&file.content));
-    let mut body = match client.open(&route).await {
+    let mut body = match Download::open(client, &route).await {
         // The daemon has just set a damaged copy aside.
         Err(error) if error.has_code(ErrorCode::NotFound) => return Ok(fs::remove_file(path).map(|()| false)),
-        response => response?.into_body(),
+        download => download?,
     };
     let mut hasher = blake3::Hasher::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| client.broken(format!("closed the connection while it sent {:?}", file.path)))?;
-        let Ok(data) = frame.into_data() else { continue };
+    while let Some(data) = body.next(client).await? {
         hasher.update(&data);
         if let Err(error) = to.write_all(&data) {
             return Ok(fs::remove_file(path).and(Err(error)));

@@ -11,6 +11,7 @@ pub(crate) mod graph;
 pub(crate) mod job_command;
 pub(crate) mod job_files;
 pub(crate) mod merge;
+mod modes;
 mod origin;
 pub(crate) mod queue;
 pub(crate) mod record;

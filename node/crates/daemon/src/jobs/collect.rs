@@ -157,6 +157,7 @@ pub(super) fn store_files(
     if run.attempt.node_rank() > 0 {
         return Ok((if has_own_files(run) { store_files_of_rank(run, result)? } else { None }, None));
     }
+    let modes = edge::modes(run)?;
     let save = ending::store_last(run, last, has_completed)?;
     if !run.spec.keep_outputs {
         return Ok((None, save.checkpoint));
@@ -168,7 +169,7 @@ pub(super) fn store_files(
     let left = if result.started_unix_ms > 0 { &earlier::inherited(run, left, &of_all_ranks) } else { left };
     let (mut manifest, incomplete) = save.add_to(run, merged(left, &of_all_ranks), is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&run.context.home, run), "");
-    let manifest = edge::with_modes(run, manifest, &made)?;
+    let manifest = edge::with_modes(run, manifest, &made, &modes)?;
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&run.context.blobs.promising(), &manifest)?) };
     note_skipped(run, "output not stored", &made);

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use api::submit::{Choices, USUAL_UMASK};
-use blobs::{BlobError, Outputs};
+use blobs::{BlobError, Outputs, PackError};
 use exec::place::{REAL_VARIABLE, ROOT};
 use job_files::JobDirectory;
 use local::home::ARTIFACTS_DIR;
 use proto::blob::{FileKind, os_path};
 use proto::directory::{MODES_FILE, is_of_node};
 use proto::{Manifest, ManifestFile};
+use rustix::fs::OFlags;
 
 use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{BESIDE_FILE, MOUNTS_DIR, attempt_dir, note_in_log, noted_files, work_dir};
@@ -20,6 +22,8 @@ use crate::jobs::attempt::layout::{BESIDE_FILE, MOUNTS_DIR, attempt_dir, note_in
 /// The directory among the outputs that gets the files.
 const BESIDE: &str = "fnode-beside";
 const NAMED_MAX: usize = 5;
+/// The file in the directory of an attempt with the result of [`modes`].
+const NOTED_MODES: &str = ".fnode-modes";
 
 /// Moves what an ended job has written to `..` into its directory, and says so. Blocks.
 pub(crate) fn keep_files_beside(run: &LocalAttempt) {
@@ -90,12 +94,34 @@ pub(crate) fn warn_of_files_on_machine(run: &LocalAttempt, started_unix_ms: u64)
     }
 }
 
-/// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
-pub(crate) fn with_modes(run: &LocalAttempt, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
-    let choices = Choices::of(&run.spec.env);
-    if !choices.is_run && run.spec.options.writes.is_none() {
-        return Ok(outputs);
+/// The permissions that an ended job has given its files. Empty if nobody gets them. Storing changes the permissions of
+/// large files, and may be repeated, so they are read once before that and noted. Blocks.
+pub(crate) fn modes(run: &LocalAttempt) -> Result<BTreeMap<String, u32>, PackError> {
+    if !Choices::of(&run.spec.env).is_run && run.spec.options.writes.is_none() {
+        return Ok(BTreeMap::new());
     }
+    let note = attempt_dir(&run.context.home, run.attempt).join(NOTED_MODES);
+    if let Some(modes) = job_files::read(&note).ok().and_then(|text| serde_json::from_slice(&text).ok()) {
+        return Ok(modes);
+    }
+    // Storing the outputs reports a directory that cannot be opened.
+    let Ok(dir) = JobDirectory::open(&work_dir(&run.context.home, run)) else { return Ok(BTreeMap::new()) };
+    let modes = blobs::modes_of_job(&dir)?;
+    let file = job_files::open(&note, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL, 0o600);
+    if let Err(error) = file.and_then(|mut file| file.write_all(proto::version::to_text(&modes).as_bytes())) {
+        tracing::debug!(attempt = %run.attempt, %error, "cannot note the permissions of the outputs");
+    }
+    Ok(modes)
+}
+
+/// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
+pub(crate) fn with_modes(
+    run: &LocalAttempt,
+    outputs: Manifest,
+    made: &Outputs,
+    modes: &BTreeMap<String, u32>,
+) -> Result<Manifest, BlobError> {
+    let choices = Choices::of(&run.spec.env);
     let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&run.context.home, run));
     // A copy of a mounted file inherits the mode that it has in the store.
     let inherited = attempt_dir(&run.context.home, run.attempt).join(MOUNTS_DIR).exists().then_some(0o444);
@@ -107,7 +133,7 @@ pub(crate) fn with_modes(run: &LocalAttempt, outputs: Manifest, made: &Outputs) 
             && (choices.is_run || is_declared)
             && (outputs.get(path).is_some() || touched.contains(path) || work.join(os_path(path)).is_dir())
     };
-    let modes: BTreeMap<_, _> = made.modes.iter().filter(is_unusual).collect();
+    let modes: BTreeMap<_, _> = modes.iter().filter(is_unusual).collect();
     if modes.is_empty() {
         return Ok(outputs);
     }
