@@ -90,7 +90,7 @@ class FnodeJob(core.Job):
 
     def cancel(self, check: bool = True) -> None:
         """Stops the job. With `check`, errors of the node are raised."""
-        from foundations import DaemonError, _client, _restarts
+        from foundations import DaemonError, _client
 
         try:
             _client.default().stop(_own_id(self.job_id))
@@ -202,7 +202,7 @@ class FnodeExecutor(core.Executor):
         """`AutoExecutor` prefers Slurm, then a node that answers, then local processes."""
         if shutil.which("srun"):
             return 1
-        from foundations import DaemonError, _client
+        from foundations import DaemonError, _client, _restarts
 
         try:
             # In a job, the daemon may only be restarting.
