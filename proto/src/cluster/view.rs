@@ -85,6 +85,8 @@ pub struct NodeView {
     pub refused_at: Option<Timestamp>,
     /// The last entry of this node's current log that it has on disk.
     pub acked_seq: u64,
+    /// Whether it has confirmed all entries that this node wrote before its last start.
+    pub holds_earlier_logs: bool,
     /// True for a member that has not sent any message since this daemon was started. It counts as alive for a short
     /// time.
     pub silent_since_start: bool,

@@ -108,6 +108,14 @@ impl Core {
         if let Some(seen) = self.view.nodes.get_mut(&from) {
             let current = heads.iter().filter(|position| position.log == own).map(|position| position.seq);
             seen.acked_seq = current.fold(seen.acked_seq, u64::max);
+            if !seen.holds_earlier_logs {
+                let mut theirs = VersionVector::default();
+                for &head in heads {
+                    theirs.raise(head);
+                }
+                let mut earlier = self.replication.durable().of(own.author).filter(|head| head.log != own);
+                seen.holds_earlier_logs = earlier.all(|head| theirs.covers(head));
+            }
         }
         if self.coordinator.has_dependents() {
             self.coordinator.mark_dirty();

@@ -169,8 +169,13 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
             until_unix_ms: capacity.facts.get(UNTIL_FACT).and_then(|until| until.parse().ok()),
             pool: capacity.pool().map(str::to_owned),
         }),
-        holds_log: is_me || (view.own_seq > 0 && seen.acked_seq >= view.own_seq),
+        holds_log: is_me || holds_log(seen, view),
     }
+}
+
+/// Each start begins a new log. That is empty until the node has something to write.
+fn holds_log(seen: &NodeView, view: &ViewSnapshot) -> bool {
+    if view.own_seq == 0 { seen.holds_earlier_logs } else { seen.acked_seq >= view.own_seq }
 }
 
 /// Older nodes do not number their GPUs, so `position` is used for them.
