@@ -41,7 +41,7 @@ pub mod workspace;
 use cluster::{abilities, temporary_message};
 pub use cluster::{
     advert_message, clones, copy_message, duty, edits, environments, failures, headroom, hold_message, keyring,
-    membership, message, minority, occupants, patience, reserved, round_message, stops, ticket, view,
+    membership, message, minority, occupants, patience, problem, reserved, round_message, stops, ticket, view,
 };
 pub use effects::core_io;
 use effects::outbox;

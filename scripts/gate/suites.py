@@ -538,7 +538,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *rust_suites.simulations(),
         *release_tests(),
         *random_faults(tier >= THOROUGH),
-        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead", "clocks", "restarts", "sick_node", "builds"]),
+        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead", "clocks", "restarts", "sick_node", "builds", "problems"]),
         *power_cuts(),
         *modules_of("node/tests/here", "fnode run", ["by_hand", "days", "habits", "run", "packages", "steps", "inputs"]),
         *system_tests(),

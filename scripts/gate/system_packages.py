@@ -21,6 +21,7 @@ NEEDS = [
     ("faketime", "faketime", "data, |the lab|test_combined|test_names|outages, clocks|a year", Tier.GATE),
     ("ip", "iproute2", f"{NETWORKS}|outages|power cuts|test_changed_files|test_containers|test_jupyter_server", Tier.GATE),
     ("nft", "nftables", "outside|the lab|power cuts", Tier.GATE),
+    ("nft", "nftables e2fsprogs", "outages, problems", Tier.THOROUGH),
     ("mkfs.ext4", "e2fsprogs", "power cuts|random faults", Tier.GATE),
     ("iptables", "iptables", "Rust, clusters|test_containers", Tier.GATE),
     ("podman", "podman runc catatonit uidmap slirp4netns", "test_containers|test_image_ids", Tier.GATE),

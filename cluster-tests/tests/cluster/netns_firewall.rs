@@ -64,13 +64,13 @@ fn blocked_files_are_explained_and_arrive_through_the_one_port_that_the_doctor_a
     let script = "cat large.bin large.bin > twice.bin";
     let job = lab.json(0, &["submit", "--project", "lab", "--node", "n1", &bundle, "--", "sh", "-c", script]);
     let job = text(&job, "id");
-    let problem = format!("n1 cannot reach n0 ({}) for files", lab.listen(0));
+    let problem = format!("it cannot reach n0 ({}) for files", lab.listen(0));
     let explanation = wait_for("the explanation names the port", LATE, || {
         Some(lab.json(0, &["job", "explain", job])).filter(|it| text(it, "summary").contains(&problem))
     });
     assert!(text(&explanation, "help").contains("firewall"), "{explanation}");
     assert!(lab.fnode(0, &["status"]).ok().stdout.contains(&problem));
-    finding(&lab, 0, "files", |it| it["text"] == problem);
+    finding(&lab, 0, "node n1", |it| it["text"] == problem);
 
     for node in [0, 1] {
         let advice = finding(&lab, node, "firewall", |it| text(it, "remedy").starts_with("sudo iptables"));

@@ -89,8 +89,9 @@ class Chains(unittest.TestCase):
         self.lab.kill("a")
         self.lab.kill("b")
         self.limit(100)
+        reason = "cannot reach .* files|waits for node [ab]: "
         for node in "cde":
-            until(lambda node=node: re.search("cannot reach .* files", self.lab.run(node, "jobs")), f"a reason on {node}")
+            until(lambda node=node: re.search(reason, self.lab.run(node, "jobs")), f"a reason on {node}")
         self.lab.restart("a")
         self.lab.run("c", "job", "wait", job)
 

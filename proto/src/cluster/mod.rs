@@ -18,6 +18,7 @@ pub mod message;
 pub mod minority;
 pub mod occupants;
 pub mod patience;
+pub mod problem;
 pub mod reserved;
 mod retirement;
 pub mod round_message;

@@ -7,10 +7,6 @@ use utoipa::ToSchema;
 
 use super::job::JobLine;
 
-/// What to do about a live node that another one cannot reach for files.
-pub const UNREACHABLE_REMEDY: &str =
-    "open that port in the firewall (fnode doctor there names the rule), or start that node with --advertise HOST:PORT";
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RemoveNodeQuery {
@@ -98,6 +94,24 @@ pub struct SetAsideInfo {
     pub reason: String,
 }
 
+/// Why a node cannot be reached, has left or cannot work, as the answering node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeProblem {
+    /// A name for programs, such as `stopped`, `crashed`, `no_machine`, `firewall`, `wrong_secret` or `disk`. Later
+    /// releases may have more.
+    pub kind: String,
+    /// The cause, for people.
+    pub text: String,
+    /// What to do.
+    pub remedy: String,
+    /// Where the node was tried, as `HOST:PORT`. Absent if it has no address, or has reported the problem itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// Since when the node cannot be reached. Absent if it can, or if it was away before the answering node started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_unix_ms: Option<u64>,
+}
+
 /// A node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
@@ -109,6 +123,9 @@ pub struct NodeStatus {
     pub presence: PresenceState,
     /// Whether the node accepts new jobs.
     pub accepting: AcceptingState,
+    /// Absent if nothing is wrong with the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<NodeProblem>,
     /// The projects whose jobs fail on this node, while they succeed on others. Only the status has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<SetAsideInfo>,
@@ -309,10 +326,3 @@ pub struct LimitRequest {
     /// Maximum number of GPUs for jobs.
     pub gpus: Option<u32>,
 }
-
-/// The fact of a node that lists the nodes which it cannot reach, with their addresses: `beta (192.0.2.7:4680)`.
-pub const UNREACHABLE_FACT: &str = "cannot reach for files";
-/// The fact of a node that says why its disk has no room for jobs.
-pub const DISK_FACT: &str = "disk problem";
-/// The fact of a node that names the nodes which it refuses because of their release, with the steps to upgrade them.
-pub const OUTDATED_FACT: &str = "outdated peers";

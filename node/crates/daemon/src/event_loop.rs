@@ -101,6 +101,8 @@ pub struct ViewSnapshot {
     pub patience: proto::patience::OutageWaits,
     pub set_aside: Vec<proto::failures::SetAside>,
     pub suspected: Vec<proto::failures::SuspectedNode>,
+    /// The nodes that cannot be reached, have left or cannot work, with the reason.
+    pub problems: BTreeMap<NodeId, proto::problem::Problem>,
 }
 
 impl ViewSnapshot {

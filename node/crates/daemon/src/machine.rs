@@ -166,7 +166,7 @@ impl Machine {
     pub(crate) fn refresh(&self, data_wanted: BTreeSet<String>) {
         let data = data_wanted.into_iter().filter(|path| Path::new(path).exists()).collect();
         let disk_free = free_for_jobs(&self.home);
-        self.set_facts([(api::node::DISK_FACT, crate::files_disk::problem(&self.home))]);
+        self.set_facts([(proto::problem::DISK_FACT, crate::files_disk::problem(&self.home))]);
         let had_problem = lock(&self.last).facts.contains_key(NO_ENVIRONMENTS_FACT);
         if had_problem {
             self.set_facts([(NO_ENVIRONMENTS_FACT, self.inventory.environment_problem())]);

@@ -362,7 +362,6 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         let runner = actor.attempts.runner().clone();
         crate::desktop::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
     }
-    spawn::task(crate::cluster::outdated::watch(node.context.clone(), actor.machine.clone()));
     spawn::task(crate::cluster::reach::watch(node.context.clone(), failed_dials, actor.machine.clone()));
     spawn::task(mending::run(node.replication.clone(), actor.reports.0.clone(), Signer::from_seed(seed)));
     spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));

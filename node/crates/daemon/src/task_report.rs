@@ -1,8 +1,9 @@
 //! What tasks report to the event loop (`actor.rs`) when their work is done. Features and the loop itself start them.
 
 use proto::core_io::StoreTicket;
+use proto::problem::Obstacle;
 use proto::track::Tracked;
-use proto::{AttemptId, Input};
+use proto::{AttemptId, Input, NodeId};
 
 use metrics::TagChange;
 use store::{Committed, StoreError};
@@ -20,6 +21,11 @@ pub(crate) enum TaskReport {
     },
     /// The failed commits are to be tried again now.
     RetryCommits,
+    /// The result of [`net::test_path`].
+    PathTested {
+        node: NodeId,
+        result: Result<(), Obstacle>,
+    },
 }
 
 /// What an attempt has reported since the last update.

@@ -17,6 +17,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError as SwarmDialError, NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, mdns};
 use proto::codec;
+use proto::problem::Obstacle;
 use proto::{ClusterId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, Sleep, sleep_until};
@@ -33,8 +34,9 @@ use super::gate::Gate;
 use super::handle::{DialError, NetCommand, NetEvent, NetShared};
 use super::hello::{ADDRS_MAX, Hello, HelloError};
 use super::identity::{node_id_of, peer_id_of};
+use super::path_test::with_neighbour;
 use super::relay::{Relaying, relay_of};
-use super::transport::{Obstacle, obstacle};
+use super::transport::obstacle;
 
 /// Maximum number of dials with a waiting caller. They are requested by users.
 const PENDING_DIALS_MAX: usize = 64;
@@ -289,6 +291,7 @@ impl ControlActor {
             ControlEvent::Up { node, hello, remote, dialled_here } => self.on_up(node, hello, &remote, dialled_here),
             ControlEvent::Down { node } => {
                 tracing::info!(peer = %node.short(), "disconnected");
+                self.shared.peer_addrs.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
                 self.notify_bulk(BulkCommand::Down(node));
                 self.detours.on_down(node, Instant::now());
                 self.book.on_down(node, Instant::now());
@@ -297,12 +300,7 @@ impl ControlActor {
                 self.close_outbox_unless_needed(node);
             }
             ControlEvent::Unusable { node, reason } => {
-                if let UnusableReason::Hello(HelloError::Outdated(version)) = &reason {
-                    // An error means that nobody listens yet. The refusal is repeated with each dial.
-                    let _ = self.shared.outdated.send((node, version.clone()));
-                } else {
-                    tracing::warn!(peer = %node.short(), %reason, "cannot work with this peer");
-                }
+                self.on_unusable(node, &reason);
                 let concerned: Vec<ConnectionId> =
                     self.dials.iter().filter(|(_, dial)| dial.node == Some(node)).map(|(&id, _)| id).collect();
                 for id in concerned {
@@ -311,6 +309,23 @@ impl ControlActor {
                 }
             }
         }
+    }
+
+    /// The refusal of a member is repeated with each dial, so the application reports it, and only once.
+    fn on_unusable(&mut self, node: NodeId, reason: &UnusableReason) {
+        let obstacle = match reason {
+            UnusableReason::Hello(HelloError::Outdated(_)) => Some(Obstacle::Outdated),
+            UnusableReason::Hello(HelloError::Newer) => Some(Obstacle::Newer),
+            _ => None,
+        };
+        match obstacle.filter(|_| self.book.is_wanted(node)) {
+            Some(obstacle) => self.deliver(NetEvent::DialFailed { node, addr: self.best_addr(node), obstacle }),
+            None => tracing::warn!(peer = %node.short(), %reason, "cannot work with this peer"),
+        }
+    }
+
+    fn best_addr(&self, node: NodeId) -> Option<Multiaddr> {
+        self.book.last_good(node).cloned().or_else(|| self.book.addrs(node).into_iter().next())
     }
 
     fn on_up(&mut self, node: NodeId, hello: Hello, remote: &Multiaddr, dialled_here: bool) {
@@ -323,6 +338,10 @@ impl ControlActor {
         self.book.learn(node, listens.clone(), Instant::now());
         self.book.on_up(node, addr.clone());
         self.wake.stale = true;
+        // The address of a circuit is that of its relay.
+        if let Some(best) = addr.as_ref().filter(|_| via.is_none()).or(listens.first()) {
+            self.shared.peer_addrs.write().unwrap_or_else(PoisonError::into_inner).insert(node, best.clone());
+        }
         // The address of the control connection comes first. This helps if the peer does not know its own address.
         let addrs: Vec<_> = addr.into_iter().chain(listens).collect();
         let is_direct = via.is_none() && hello.protocols.iter().any(|name| name == DIRECT);
@@ -394,12 +413,16 @@ impl ControlActor {
         tracing::debug!(peer = %node.short(), obstacle = ?met, %error, "dial failed");
         let is_connected = self.swarm.is_connected(&peer_id_of(node));
         if !is_connected && self.book.is_wanted(node) {
-            self.deliver(match met {
-                Obstacle::Refused => NetEvent::Refused(node),
-                Obstacle::Removed => NetEvent::Removed(node),
-                Obstacle::TicketNeeded => NetEvent::TicketNeeded(node),
-                _ => NetEvent::Unreachable(node),
-            });
+            let (obstacle, addr) = clearest_obstacle(error, last_good.as_ref(), self.shared.local);
+            let addr = addr.or_else(|| self.best_addr(node));
+            let obstacle = with_neighbour(obstacle, addr.as_ref().and_then(addrs::socket_of));
+            self.deliver(NetEvent::DialFailed { node, addr, obstacle });
+            match met {
+                Obstacle::Refused => self.deliver(NetEvent::Refused(node)),
+                Obstacle::Removed => self.deliver(NetEvent::Removed(node)),
+                Obstacle::TicketNeeded => self.deliver(NetEvent::TicketNeeded(node)),
+                _ => {}
+            }
         }
         self.book.on_dial_failed(node, met, Instant::now(), rand::random());
         self.wake.stale = true;
@@ -515,6 +538,24 @@ fn verdict(error: &SwarmDialError, last_good: Option<&Multiaddr>) -> Obstacle {
     if met.all(|other| other == first) { first } else { Obstacle::Silent }
 }
 
+/// The obstacle to show to users, and its address. Unlike [`verdict`], it need not hold for all addresses: a refusal on
+/// IPv4 says more than a missing route for IPv6.
+fn clearest_obstacle(
+    error: &SwarmDialError,
+    last_good: Option<&Multiaddr>,
+    local: NodeId,
+) -> (Obstacle, Option<Multiaddr>) {
+    let errors = match error {
+        SwarmDialError::Transport(errors) => errors,
+        // libp2p removes the addresses that this node listens on, so none is left.
+        SwarmDialError::NoAddresses => return (Obstacle::AnotherNode(local), None),
+        other => return (verdict(other, None), None),
+    };
+    let met = errors.iter().map(|(addr, error)| (obstacle(error), addrs::split(addr).map(|(place, _)| place)));
+    let clearest = met.min_by_key(|(obstacle, addr)| (addr.as_ref() != last_good, *obstacle, addr.clone()));
+    clearest.unwrap_or((Obstacle::Silent, None))
+}
+
 /// Converts the error for a user who asked to connect to this address.
 fn explain(addr: Multiaddr, error: &SwarmDialError) -> DialError {
     match error {
@@ -528,8 +569,13 @@ fn explain(addr: Multiaddr, error: &SwarmDialError) -> DialError {
         SwarmDialError::NoAddresses => DialError::Myself(addr),
         SwarmDialError::Transport(_) => match verdict(error, None) {
             Obstacle::Refused => DialError::Refused(addr),
-            Obstacle::Silent => DialError::TimedOut(addr),
-            Obstacle::NotFnode => DialError::NotFnode(addr),
+            Obstacle::Silent
+            | Obstacle::Filtered
+            | Obstacle::NoMachine
+            | Obstacle::NoRoute
+            | Obstacle::LargePackets => DialError::TimedOut(addr),
+            Obstacle::OutOfFiles => DialError::Busy,
+            Obstacle::NotFnode | Obstacle::Outdated | Obstacle::Newer => DialError::NotFnode(addr),
             Obstacle::UnknownName => DialError::UnknownName(addr),
             Obstacle::AnotherNode(found) => DialError::AnotherNode { addr, found },
             Obstacle::WrongSecret => DialError::WrongSecret(addr),

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use libp2p::Multiaddr;
 use proto::NodeId;
-
-use super::transport::Obstacle;
+use proto::problem::Obstacle;
 
 /// Pause after the first failed dial. Each further failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);

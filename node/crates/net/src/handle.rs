@@ -1,14 +1,15 @@
 //! The interface to the network for the rest of the node: a cloneable handle, and the types of events and errors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use libp2p::Multiaddr;
+use proto::problem::Obstacle;
 use proto::{ClusterId, NodeId};
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::addrs;
 use super::advertise::AdvertisedAddr;
@@ -39,7 +40,8 @@ pub(super) struct NetShared {
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) listen_addrs: RwLock<Vec<Multiaddr>>,
     pub(super) advertise: Vec<AdvertisedAddr>,
-    pub(super) outdated: broadcast::Sender<(NodeId, String)>,
+    /// The best address of each connected peer that has one.
+    pub(super) peer_addrs: RwLock<HashMap<NodeId, Multiaddr>>,
 }
 
 impl NetShared {
@@ -82,9 +84,14 @@ pub enum NetEvent {
     /// A wanted node refused the connection. Its machine is running, but its daemon is not. Repeated as long as this
     /// lasts.
     Refused(NodeId),
-    /// A wanted node is not reachable: there is no response, no route, or another program responds. Repeated as long as
-    /// this lasts.
-    Unreachable(NodeId),
+    /// Why a wanted node has no connection. Repeated as long as this lasts. Obstacles that call for an action also have
+    /// an event of their own.
+    DialFailed {
+        node: NodeId,
+        /// The address whose obstacle says most.
+        addr: Option<Multiaddr>,
+        obstacle: Obstacle,
+    },
     /// A wanted node reports that this node was removed from the cluster. Repeated as long as this lasts.
     Removed(NodeId),
     /// A wanted node reports that this node needs a new ticket, because the cluster's secret was changed before it
@@ -208,6 +215,18 @@ impl NetHandle {
         self.shared.hosts.was_heard(peer_id_of(node), within)
     }
 
+    /// Whether a direct connection to `node` repeats a packet that is not acknowledged.
+    #[must_use]
+    pub fn is_stuck(&self, node: NodeId) -> bool {
+        self.shared.hosts.is_stuck(peer_id_of(node))
+    }
+
+    /// The address at which the connected `node` would be dialled. `None` if it only dials out.
+    #[must_use]
+    pub fn peer_addr(&self, node: NodeId) -> Option<Multiaddr> {
+        self.shared.peer_addrs.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+    }
+
     /// The id of this node.
     #[must_use]
     pub fn local(&self) -> NodeId {
@@ -240,12 +259,6 @@ impl NetHandle {
     #[must_use]
     pub fn public_addrs(&self) -> Vec<Multiaddr> {
         self.shared.public_addrs()
-    }
-
-    /// Reports each node that is refused from now on because of its release, with its version.
-    #[must_use]
-    pub fn outdated_peers(&self) -> broadcast::Receiver<(NodeId, String)> {
-        self.shared.outdated.subscribe()
     }
 
     /// Connects to the node at `addr`, which may end with `/p2p/…`. Returns as soon as frames can be exchanged, or

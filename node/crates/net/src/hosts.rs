@@ -16,6 +16,8 @@ use libp2p::tcp::tokio::TcpStream;
 
 /// The silence of this many round trips does not count. They take seconds on a full link, and some packets are lost.
 const ROUND_TRIPS: u32 = 4;
+/// A connection is stuck if it has repeated one packet this often. In a local network, that takes about a second.
+const STUCK_AFTER_REPEATS: u8 = 2;
 
 /// Each open socket, and its peer once that has passed the gate.
 type OpenSockets = HashMap<RawFd, (ConnectedPoint, Option<PeerId>)>;
@@ -46,21 +48,30 @@ impl PeerHosts {
         self.lock().iter().any(|(&socket, (_, known))| *known == Some(peer) && is_recent(socket))
     }
 
+    pub(super) fn is_stuck(&self, peer: PeerId) -> bool {
+        let repeats = |socket| tcp_info(socket).is_some_and(|info| info.tcpi_retransmits >= STUCK_AFTER_REPEATS);
+        self.lock().iter().any(|(&socket, (_, known))| *known == Some(peer) && repeats(socket))
+    }
+
     fn lock(&self) -> MutexGuard<'_, OpenSockets> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// `None` if the kernel keeps no such figures, as in some sandboxes.
-fn silence(socket: RawFd) -> Option<Duration> {
+pub(super) fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     let mut size = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).ok()?;
     #[expect(unsafe_code, reason = "rustix has no function for this option")]
     // SAFETY: the struct consists of integers, and the kernel writes at most `size` bytes of it.
-    let info = unsafe {
+    unsafe {
         let mut info: libc::tcp_info = std::mem::zeroed();
         let result = libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut size);
         (result == 0 && info.tcpi_pmtu > 0).then_some(info)
-    }?;
+    }
+}
+
+fn silence(socket: RawFd) -> Option<Duration> {
+    let info = tcp_info(socket)?;
     let round_trip = Duration::from_micros(u64::from(info.tcpi_rtt) + u64::from(info.tcpi_rttvar));
     let silence = Duration::from_millis(info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv).into());
     Some(silence.saturating_sub(round_trip * ROUND_TRIPS))

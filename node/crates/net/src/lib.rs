@@ -31,6 +31,7 @@ mod hosts;
 mod identity;
 mod links;
 mod outbox;
+mod path_test;
 mod relay;
 mod sockets;
 mod start;
@@ -50,6 +51,7 @@ pub use hello::{Hello, UPGRADE_STEPS};
 pub use identity::{IdentityError, NetIdentity, load_or_create_identity, node_id_of, peer_id_of};
 pub use libp2p::Multiaddr;
 pub use outbox::{OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, SendError};
+pub use path_test::test_path;
 pub use start::{Net, NetConfig, start};
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, mdns, swarm};
 use proto::{ClusterId, NodeId};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::actor::{Behaviour, ControlActor, Wake};
 use super::addrs;
@@ -108,7 +108,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         outboxes: Arc::new(Outboxes::default()),
         listen_addrs: Vec::new().into(),
         advertise: config.advertise.clone(),
-        outdated: broadcast::Sender::new(FAILED_DIALS_MAX),
+        peer_addrs: Default::default(),
     });
     let (bulk_commands, bulk_orders) = mpsc::channel(COMMANDS_MAX);
     let (failures, failed_dials) = mpsc::channel(FAILED_DIALS_MAX);

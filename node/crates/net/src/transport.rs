@@ -16,6 +16,7 @@ use libp2p::futures::future::{Ready, ready};
 use libp2p::futures::io::BufReader;
 use libp2p::futures::{AsyncRead, AsyncWrite};
 use proto::NodeId;
+use proto::problem::Obstacle;
 use yamux::Mode;
 
 use super::addrs;
@@ -25,6 +26,7 @@ use super::gate::{Gate, GateError, REMOVED, TICKET_NEEDED};
 use super::handshakes::Guarded;
 use super::hosts::PeerHosts;
 use super::identity::node_id_of;
+use super::path_test::obstacle_of;
 use super::relay::{self, Circuits};
 use super::sockets::{Sockets, watched};
 use super::streams::{YAMUX, YamuxStreams};
@@ -39,31 +41,6 @@ pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 struct ReachError {
     obstacle: Obstacle,
     source: Box<dyn Error + Send + Sync>,
-}
-
-/// The problem that prevented a connection to an address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
-    /// The host is running, but no program listens on the port.
-    Refused,
-    /// There was no response, or no route.
-    Silent,
-    /// Another program than fnode listens on the port.
-    NotFnode,
-    /// The DNS name has no address.
-    UnknownName,
-    /// Another node than the expected one listens on the port.
-    AnotherNode(NodeId),
-    /// The node has another secret.
-    WrongSecret,
-    /// A member reports that this node was removed from the cluster.
-    Removed,
-    /// A member reports that this node is not a member and does not know the current secret, so it needs a new ticket.
-    TicketNeeded,
-    /// The gate of one side rejected the identity of the other.
-    NotAdmitted,
-    /// The address cannot be dialled.
-    BadAddress,
 }
 
 /// Only the bulk plane has `direct` connections.
@@ -134,12 +111,7 @@ pub(super) fn obstacle(error: &TransportError<io::Error>) -> Obstacle {
 }
 
 fn at_tcp(error: io::Error) -> ReachError {
-    let obstacle = match error.kind() {
-        io::ErrorKind::ConnectionRefused => Obstacle::Refused,
-        io::ErrorKind::NotFound => Obstacle::UnknownName,
-        _ => Obstacle::Silent,
-    };
-    ReachError { obstacle, source: error.into() }
+    ReachError { obstacle: obstacle_of(&error), source: error.into() }
 }
 
 /// The error contains either an error of the gate or a failed protocol negotiation. With any node of any cluster, the

@@ -7,6 +7,7 @@ use proto::explain::{AwayNode, Explanation, NodeObstacle, QuotaWait};
 use proto::feature::Feature;
 use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL};
 use proto::people::{BookedFor, Booking, Holder};
+use proto::problem::{Cause, Problem};
 use proto::record::GroupRecord;
 use proto::view::Presence;
 use proto::{ByteSize, JobId, NodeId};
@@ -19,6 +20,7 @@ use daemon::ViewSnapshot;
 pub(crate) const NEEDS_NODES: &str = "it needs";
 pub(crate) const WAITS_FOR_POOL: &str = "it waits for pool";
 pub(crate) const SEE_QUEUE: &str = "see who is ahead of it: fnode queue";
+pub(crate) const WAITS_FOR_NODE: &str = "it waits for node";
 const CANNOT_START: &str = "it cannot start";
 const NO_LINK_REMEDY: &str = "run fnode doctor on both nodes; one of them must be able to dial the other";
 const NEEDS_UPGRADE: &str = "needs an upgrade of fnode";
@@ -45,6 +47,7 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
     let pool = spec.and_then(|spec| proto::pool::pool_for(&names.pools, spec));
     let (summary, help) = of_pool(explanation, needed, pool, &requirement, names)
         .or_else(|| of_several(explanation, needed, &nodes, names))
+        .or_else(|| of_problem(node_in_the_way(explanation, &requirement, names)?, names))
         .unwrap_or_else(|| sentences(explanation, &nodes, names));
     let quota = explanation.quota.as_ref().filter(|_| explanation.state == proto::JobState::Queued);
     let files_on = explanation.unreachable_files.iter().flatten();
@@ -148,8 +151,8 @@ fn lacks_texts(
         (UnmetRequirement::Gpu { .. } | UnmetRequirement::GpuBusy { .. }, _) => {
             Some(with_notes(unmet_text(unmet, required), names.gpu_notes(node)))
         }
-        (UnmetRequirement::Files, _) if let Some(others) = names.unreachable_from(node) => {
-            Some(format!("cannot reach {others} for files"))
+        _ if let Some(problem) = names.problem(node).filter(|problem| explains(problem, unmet)) => {
+            Some(problem.text_and_remedy().0)
         }
         _ => Some(unmet_text(unmet, required)),
     };
@@ -173,6 +176,52 @@ fn lacks_texts(
         }
     });
     lacks.iter().filter(|unmet| !is_implied(unmet, lacks)).filter_map(text).chain(obstacle).collect()
+}
+
+/// Whether the problem of a node is the reason why it does not meet a requirement.
+fn explains(problem: &Problem, unmet: &UnmetRequirement) -> bool {
+    match unmet {
+        UnmetRequirement::NotAlive => problem.is_of_connection(),
+        UnmetRequirement::Files => matches!(problem.cause, Cause::NoFiles(_)),
+        UnmetRequirement::Disk => problem.kind() == "disk",
+        _ => false,
+    }
+}
+
+/// The reason and the remedy for a job that waits for `node`. `None` if nothing is wrong with that node.
+pub(crate) fn of_problem(node: NodeId, names: &Names) -> Option<(String, String)> {
+    let (text, remedy) = names.problem(node)?.text_and_remedy();
+    Some((format!("{WAITS_FOR_NODE} {}: {text}", names.name(node)), remedy))
+}
+
+/// The node whose problem holds up a job that has not started: its coordinator, the holder of its files, or the node
+/// that would run it.
+fn node_in_the_way(explanation: &Explanation, requirement: &Requirement, names: &Names) -> Option<NodeId> {
+    let has_problem = |node: &NodeId| names.problem(*node).is_some();
+    let is_cut_off = |node: &NodeId| names.problem(*node).is_some_and(Problem::is_of_connection);
+    match explanation.state {
+        proto::JobState::Queued if !explanation.worker.as_ref().is_some_and(is_cut_off) => {}
+        proto::JobState::Queued | proto::JobState::Preparing => return explanation.worker.filter(is_cut_off),
+        _ => return None,
+    }
+    if !explanation.waits_for.is_empty() || explanation.quota.is_some() {
+        return None;
+    }
+    if let Some(coordinator) = explanation.coordinator.filter(is_cut_off) {
+        return Some(coordinator);
+    }
+    if let Some(away) = &explanation.unreachable_files {
+        let fetchers = explanation.nodes.iter().filter(|(_, lacks)| lacks.contains(&UnmetRequirement::Files));
+        return away.iter().map(|away| away.node).chain(fetchers.map(|(node, _)| *node)).find(has_problem);
+    }
+    let able = explanation.nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing));
+    match able.map(|(node, _)| *node).next() {
+        Some(closest) => Some(closest).filter(has_problem),
+        // A node that has been away since this daemon started has sent no advert, so it is not among the nodes.
+        None => names.with_problems().find(|&node| {
+            requirement.nodes.contains(&names.name(node)) && explanation.nodes.iter().all(|(known, _)| *known != node)
+        }),
+    }
 }
 
 /// Whom a booking is for, as far as the caller may know.
@@ -247,19 +296,23 @@ fn of_several(
             let free = explanation.free_alike().min(needed);
             let verb = if free == 1 { "is" } else { "are" };
             let fitting = explanation.nodes.iter().filter(|(_, lacks)| lacks.is_empty());
-            let mut cut_off = fitting.filter_map(|(node, _)| Some((names.name(*node), names.unreachable_from(*node)?)));
+            let passing = explanation.nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing));
+            let candidates: Vec<_> = if free < needed { passing.collect() } else { fitting.collect() };
+            let healthy = candidates.iter().filter(|(node, _)| names.problem(*node).is_none()).count();
+            let troubled = candidates.iter().find_map(|(node, _)| Some((*node, names.problem(*node)?)));
             let has_no_link = explanation.obstacles.values().any(|it| *it == NodeObstacle::NoLink);
-            let (cause, help) = match (next.filter(|_| free < needed), cut_off.next()) {
-                (Some(next), _) => {
+            let (cause, help) = match (troubled.filter(|_| healthy < needed), next.filter(|_| free < needed)) {
+                (Some((node, problem)), _) => {
+                    let (text, remedy) = problem.text_and_remedy();
+                    (format!("{}: {text}", names.name(node)), remedy)
+                }
+                (None, Some(next)) => {
                     let help = if has_no_link { NO_LINK_REMEDY } else { SEE_QUEUE };
-                    (format!("{}: {}", next.node.name, next.lacks.join(", ")), help)
+                    (format!("{}: {}", next.node.name, next.lacks.join(", ")), help.to_owned())
                 }
-                (None, Some((node, others))) => {
-                    (format!("{node} cannot reach {others}"), api::node::UNREACHABLE_REMEDY)
-                }
-                (None, None) => ("it waits for its turn".to_owned(), SEE_QUEUE),
+                (None, None) => ("it waits for its turn".to_owned(), SEE_QUEUE.to_owned()),
             };
-            (format!("{start} at the same time, and {free} of them {verb} free; {cause}"), help.to_owned())
+            (format!("{start} at the same time, and {free} of them {verb} free; {cause}"), help)
         }
     })
 }
@@ -267,6 +320,9 @@ fn of_several(
 /// Why a queued job waits, in a few words for lists.
 pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
     let JobExplanation { coordinator, coordinator_up, waits_for, files_on, nodes, .. } = explanation;
+    if explanation.summary.starts_with(WAITS_FOR_NODE) {
+        return explanation.summary.clone();
+    }
     if !coordinator_up {
         let name = coordinator.as_ref().map_or("nobody", |node| &node.name);
         return format!("its coordinator {name} cannot be reached");
@@ -299,27 +355,21 @@ pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
     }
 }
 
-/// Since when a node cannot be reached. `None` if it can be reached.
+/// Since when a node cannot be reached, and why. `None` if it can be reached.
 pub(crate) fn away(node: NodeId, name: &str, view: &ViewSnapshot) -> Option<String> {
     let seen = view.nodes.get(&node).filter(|_| node != view.me);
     let is_up = node == view.me || seen.is_some_and(|seen| seen.presence() == Presence::Up);
     if is_up {
         return None;
     }
-    Some(match seen.and_then(|seen| seen.away_since_unix_ms) {
-        Some(since) => format!("{name} cannot be reached since {}", clock_time(since)),
-        None => format!("{name} cannot be reached"),
-    })
+    let since = seen.and_then(|seen| seen.away_since_unix_ms).map(|since| format!(" since {}", clock_time(since)));
+    let cause = view.problems.get(&node).map(|problem| format!(": {}", problem.text_and_remedy().0));
+    Some(format!("{name} cannot be reached{}{}", since.unwrap_or_default(), cause.unwrap_or_default()))
 }
 
 /// Sentences for a job whose files are not on any reachable node: the reason, and what would help.
-fn missing_files(away: &[AwayNode], explanation: &Explanation, names: &Names) -> (String, String) {
+fn missing_files(away: &[AwayNode], names: &Names) -> (String, String) {
     if away.is_empty() {
-        let mut fetchers = explanation.nodes.iter().filter(|(_, lacks)| lacks.contains(&UnmetRequirement::Files));
-        if let Some((node, others)) = fetchers.find_map(|(node, _)| Some((*node, names.unreachable_from(*node)?))) {
-            let summary = format!("the nodes are alive, but {} cannot reach {others} for files", names.name(node));
-            return (summary, api::node::UNREACHABLE_REMEDY.to_owned());
-        }
         let help = "the job continues when a node with the files returns; if that node is alive, check its firewall; \
                     if its disk is lost, submit the job again";
         return ("no reachable node has the files of the job".to_owned(), help.to_owned());
@@ -371,7 +421,7 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
         return of_quota(explanation.job, quota);
     }
     if let Some(away) = &explanation.unreachable_files {
-        return missing_files(away, explanation, names);
+        return missing_files(away, names);
     }
     let Some(nearest) = nodes.first() else {
         return ("no node can run it".to_owned(), "start a node: fnode start".to_owned());

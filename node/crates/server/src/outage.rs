@@ -10,6 +10,7 @@ use proto::duty::Nodes;
 use proto::failures::{SetAside, SuspectedNode};
 use proto::job::{Ending, LostReason, OnLost};
 use proto::minority::Side;
+use proto::problem::{Cause, Obstacle, Problem};
 use proto::record::{AttemptKey, JobRecord};
 use proto::time::millis;
 use proto::verdict::{JobVerdict, judge};
@@ -33,7 +34,8 @@ pub(crate) fn of_job(
 ) -> Result<Option<String>, NodeError> {
     let since = away(worker, name, view);
     if since.is_none() && side(view).split.is_none() {
-        return Ok(None);
+        let problem = view.problems.get(&worker).filter(|problem| problem.is_of_connection());
+        return Ok(problem.map(|problem| format!("node {name}: {}", problem.text_and_remedy().0)));
     }
     let Some(submitted) = node.group(job.group)?.and_then(|group| group.submitted) else { return Ok(since) };
     let record = node.job(job)?.unwrap_or_default();
@@ -89,6 +91,16 @@ fn failed_start(record: &JobRecord, running: AttemptKey) -> Option<String> {
     let last = record.last_finished().filter(|last| *last > running)?;
     let ending = &record.attempts[&last].finished.as_ref()?.ending;
     matches!(ending, Ending::NotStarted(_)).then(|| EndingInfo::from(ending).text)
+}
+
+/// The node whose problem holds up a job that `worker` prepares. That is the worker, or else a node that may have the
+/// files and loses large packets, so that their transfer neither ends nor fails.
+pub(crate) fn in_the_way_of_preparation(worker: NodeId, view: &ViewSnapshot) -> Option<NodeId> {
+    if worker != view.me {
+        return view.problems.contains_key(&worker).then_some(worker);
+    }
+    let loses_packets = |problem: &Problem| problem.cause == Cause::Blocked(Obstacle::LargePackets);
+    view.problems.iter().find(|(_, problem)| loses_packets(problem)).map(|(&node, _)| node)
 }
 
 /// How many jobs of an array are on unreachable nodes. `None` if there are none.

@@ -79,7 +79,15 @@ pub(crate) async fn add_reasons(
             .next()
             .filter(|(job, _)| **job == id || (job.group == id.group && line.array.is_some()));
         line.fetching = fetch.filter(|_| line.state == JobStatus::Preparing).map(|(_, fetch)| fetch.clone());
+        let worker = preparer.map(|(_, &worker)| worker).or_else(|| line.node.as_ref()?.id.parse().ok());
+        let in_the_way = worker.and_then(|worker| outage::in_the_way_of_preparation(worker, view));
         line.reason = match line.state {
+            JobStatus::Preparing
+                if let Some((reason, _)) = in_the_way.and_then(|it| explain::of_problem(it, names)) =>
+            {
+                line.node = worker.map(|worker| names.of(worker));
+                reason
+            }
             JobStatus::Running if let Some((job, StorageNotices { outputs, checkpoint })) = notice => {
                 line.waits_for_storage = !outputs.is_empty();
                 let subject = if *job == id { "the job".to_owned() } else { format!("job {job}") };

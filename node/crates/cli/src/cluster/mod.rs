@@ -33,7 +33,8 @@ use super::output::{Printer, fields, print_done, say, serde_text, table, write_o
 use crate::output::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{
-    AcceptingState, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, SettingsInfo, Status,
+    AcceptingState, GpuInfo, LabelRequest, NodeInfo, NodeProblem, NodeStatus, Nodes, PresenceState, SettingsInfo,
+    Status,
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest};
@@ -102,7 +103,8 @@ pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Re
 pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Printer) -> Result<Exit, CliError> {
     let home = client.home().to_owned();
     let mut client = client.with_any_version();
-    let daemon_pid = client.get::<NodeInfo>("/node").await.ok().map(|info| info.pid);
+    let info = client.get::<NodeInfo>("/node").await.ok();
+    let daemon_pid = info.as_ref().map(|info| info.pid);
     let running = daemon_pid.is_some();
     let (port, used) = if running {
         // The daemon may have been started with options, which this command does not have.
@@ -122,6 +124,7 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
         ..machine
     });
     let mut findings = Findings { findings: checks };
+    findings.findings.extend(crate::doctor::cluster::daemon(&home, info.as_ref()));
     if running {
         // The daemon makes these checks, because it uses its own credentials.
         let storage: Findings = client.get("/storage").await?;
@@ -130,7 +133,7 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
         findings.findings.extend(client.get(storage::REPORT).await.iter().flat_map(storage::findings));
         let nodes: Nodes = client.get("/nodes").await?;
         findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));
-        findings.findings.extend(crate::doctor::network::unreachable(&nodes.nodes));
+        findings.findings.extend(crate::doctor::cluster::nodes(&nodes.nodes));
         // The node may have another user or another program than this command.
         if let Some(remedy) = nodes.nodes.iter().find(|node| node.is_me).and_then(|me| me.facts.get(NO_NAMESPACES_FACT))
             && let Some(finding) = findings.findings.iter_mut().find(|finding| finding.subject == "isolation")
@@ -189,14 +192,16 @@ fn status_text(status: &Status, output: Printer) -> String {
     if let Some(finding) = status.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding) {
         text.push_str(&format!("\n\nowner first: {}", finding.text));
     }
-    for finding in crate::doctor::network::unreachable(&status.nodes) {
-        text.push_str(&format!("\n\n{}; {}", finding.text, finding.remedy));
+    for node in &status.nodes {
+        if let Some(problem) = &node.problem {
+            let lines = super::output::screen::hanging(&format!("{}: ", node.name), &problem_text(problem));
+            text.extend(["\n\n", lines.trim_end()]);
+        }
     }
     for node in status.nodes.iter().filter(|node| node.presence == PresenceState::Alive) {
         let cards = node.gpu_notes.iter().filter(|note| note.contains(" is not offered: ") && !note.contains("--gpus"));
         let aside = node.set_aside.iter().map(|it| &it.reason).chain(&node.failure_notes);
-        let facts = [api::node::DISK_FACT, api::node::OUTDATED_FACT].map(|name| node.facts.get(name));
-        for problem in facts.into_iter().flatten().chain(cards).chain(aside) {
+        for problem in cards.chain(aside) {
             text.extend(["\n\n", super::output::screen::hanging(&format!("{}: ", node.name), problem).trim_end()]);
         }
     }
@@ -213,6 +218,11 @@ fn status_text(status: &Status, output: Printer) -> String {
         text.push_str(&jobs::lines_table(&status.unfinished, output));
     }
     text
+}
+
+fn problem_text(problem: &NodeProblem) -> String {
+    let since = problem.since_unix_ms.map(|since| format!(" (away for {})", ago(since, now_unix_ms())));
+    format!("{}{}; {}", problem.text, since.unwrap_or_default(), problem.remedy)
 }
 
 /// What the jobs of these nodes lose, and each remedy once.
@@ -355,8 +365,10 @@ fn node_text(node: &NodeStatus) -> String {
         ("labels", labels(node)),
         ("addresses", node.addrs.join("\n")),
     ];
-    let facts: Vec<(&str, String)> = node.facts.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
-    pairs.extend(facts);
+    let problem = node.problem.as_ref().map(problem_text);
+    let facts = node.facts.iter().filter(|(_, value)| Some(*value) != problem.as_ref());
+    pairs.extend(facts.map(|(key, value)| (key.as_str(), value.clone())));
+    pairs.extend(problem.map(|problem| ("problem", problem)));
     fields(&pairs)
 }
 

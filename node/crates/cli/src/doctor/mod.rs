@@ -3,10 +3,11 @@
 //! directory. Every check has a time limit, because the command is used on machines with problems.
 
 mod clock;
+pub(crate) mod cluster;
 mod gpu;
 mod jobs;
 mod machine;
-pub(crate) mod network;
+mod network;
 pub(crate) mod owner;
 mod python;
 mod storage;

@@ -11,8 +11,6 @@ use std::time::{Duration, Instant};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
 use super::{CheckResult, Context};
-use api::node::{NodeStatus, PresenceState, UNREACHABLE_REMEDY};
-use api::{Finding, Verdict};
 use exec::inventory::command;
 
 const MDNS_GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
@@ -128,18 +126,6 @@ fn allow(tool: &str, Context { port, mdns, .. }: &Context) -> String {
         ),
     };
     format!("{tcp}{}{end}", if *mdns { udp } else { "" })
-}
-
-/// A finding for each node that cannot open connections for files to other live nodes.
-pub(crate) fn unreachable(nodes: &[NodeStatus]) -> impl Iterator<Item = Finding> {
-    nodes.iter().filter(|node| node.presence == PresenceState::Alive).filter_map(|node| {
-        Some(Finding {
-            subject: "files".to_owned(),
-            verdict: Verdict::Warning,
-            text: format!("{} cannot reach {} for files", node.name, node.facts.get(api::node::UNREACHABLE_FACT)?),
-            remedy: UNREACHABLE_REMEDY.to_owned(),
-        })
-    })
 }
 
 /// Whether nftables drops new connections to `port`. This is the case if an input chain drops packets by its policy

@@ -7,6 +7,7 @@ use proto::core_io::{Reply, RequestId};
 use proto::event::Event;
 use proto::log::VersionVector;
 use proto::message::Accepting;
+use proto::problem::StopReason;
 use proto::ticket::Ticket;
 
 use super::{LoopActor, PendingRequest};
@@ -71,7 +72,7 @@ impl LoopActor {
                 self.state.inputs.push(Input::Temporary(proto::temporary::TemporaryInput::Leave(why, within)));
                 let _ = reply.send(());
             }
-            LoopCommand::Shutdown { jobs, reply } => self.begin_shutdown(jobs, reply),
+            LoopCommand::Shutdown { jobs, reply } => self.begin_shutdown(StopReason::Requested, jobs, reply),
         }
     }
 
@@ -110,6 +111,7 @@ impl LoopActor {
             patience: view.patience,
             set_aside: view.failures.set_aside().collect(),
             suspected: view.failures.suspected().collect(),
+            problems: self.problems(),
             me: view.me,
             nodes: view.nodes.clone(),
             groups_unfinished: view.groups.len(),

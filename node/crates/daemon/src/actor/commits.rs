@@ -6,6 +6,7 @@ use futures::FutureExt as _;
 use proto::Input;
 use proto::core_io::StoreTicket;
 use proto::entry::VerifiedEntry;
+use proto::problem::{JOURNAL_FACT, StopReason};
 
 use super::LoopActor;
 use crate::spawn;
@@ -46,7 +47,18 @@ impl LoopActor {
         }
     }
 
+    /// Lets all members know while commits fail.
+    fn report_journal(&mut self, error: Option<&StoreError>) {
+        let was_failing = std::mem::replace(&mut self.state.problems.is_journal_failing, error.is_some());
+        if was_failing != error.is_some() {
+            let report =
+                error.map(|error| format!("it cannot write its journal ({error}); check its disk (df, dmesg)"));
+            self.machine.set_facts([(JOURNAL_FACT, report)]);
+        }
+    }
+
     pub(super) fn on_stored(&mut self, ticket: StoreTicket, result: Result<Committed, StoreError>) {
+        self.report_journal(result.as_ref().err());
         match result {
             Ok(mut committed) => {
                 self.state.commits.on_success(ticket);
@@ -70,10 +82,10 @@ impl LoopActor {
                 // Unlike a full disk, this does not pass. Other nodes take over only from a node that is gone.
                 if self.state.closing.is_none() && crate::files_disk::is_read_only(self.context.home.dir()) {
                     tracing::error!("the disk has become read-only, so this node shuts down; repair the file system");
-                    self.begin_shutdown(false, tokio::sync::oneshot::channel().0);
+                    self.begin_shutdown(StopReason::ReadOnlyDisk, false, tokio::sync::oneshot::channel().0);
                 } else if self.state.closing.is_none() && self.context.blobs.has_broken_promise() {
                     tracing::error!("a sync has failed, so this node shuts down; check the disk, and start it again");
-                    self.begin_shutdown(false, tokio::sync::oneshot::channel().0);
+                    self.begin_shutdown(StopReason::FailedSync, false, tokio::sync::oneshot::channel().0);
                 }
             }
         }

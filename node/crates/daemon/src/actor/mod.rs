@@ -13,6 +13,7 @@ mod effects;
 mod holding;
 mod network;
 mod news;
+mod problems;
 mod refresh;
 mod reports;
 mod shutdown;
@@ -98,6 +99,7 @@ pub(crate) struct LoopState {
     data_wanted: BTreeSet<String>,
     data_paths_changed: bool,
     commits: CommitQueue,
+    problems: problems::ProblemState,
 }
 
 impl LoopState {
@@ -107,6 +109,7 @@ impl LoopState {
 }
 
 struct Closing {
+    reason: proto::problem::StopReason,
     /// Whether the runner has received the order to stop all jobs.
     has_stopped_jobs: bool,
     stop_jobs: bool,
@@ -126,6 +129,8 @@ impl LoopActor {
     pub(crate) async fn run(mut self) {
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut look = tokio::time::interval(problems::LOOK_EVERY);
+        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.state.inputs.push(Input::Tick);
         self.listen_to_machine();
         crate::replication::snapshots::offer(&self.context, &mut self.state.snapshots_offered);
@@ -151,6 +156,7 @@ impl LoopActor {
                 Some(done) = self.done.recv() => self.on_done(done),
                 Some(report) = self.reports.1.recv() => self.on_report(report),
                 () = sleep_until(wake) => self.state.inputs.push(Input::Tick),
+                _ = look.tick() => self.look_for_problems(),
                 _ = refresh.tick() => {
                     self.refresh();
                     let event = self.admission.refresh(self.core.view());

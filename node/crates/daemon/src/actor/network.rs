@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use proto::hold_message::HoldWithFiles;
 use proto::mending::MendMessage;
 use proto::message::Message;
+use proto::problem::{ProblemMessage, StopReason};
 use proto::snapshot::SnapshotMessage;
 use proto::{Input, NodeId, codec};
 
@@ -21,6 +22,8 @@ impl LoopActor {
             NetEvent::Connected(node, hello) => {
                 tracing::info!(peer = %node.short(), version = %hello.version, "connected to a peer");
                 self.look_for_clone(node, hello.session);
+                let address = self.context.net.peer_addr(node);
+                self.evidence(node).on_connected(address.as_ref().map(net::host_and_port));
                 if self.peers.met(node, &hello.listen_addrs) {
                     self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
                 }
@@ -32,7 +35,13 @@ impl LoopActor {
             }
             NetEvent::Disconnected(node) => {
                 tracing::info!(peer = %node.short(), "disconnected");
+                let now = self.now().at;
+                self.evidence(node).on_disconnected(now);
                 self.state.inputs.push(Input::Disconnected(node));
+            }
+            NetEvent::DialFailed { node, addr, obstacle } => {
+                let now = self.now().at;
+                self.evidence(node).on_dial_failed(now, addr.as_ref().map(net::host_and_port), obstacle);
             }
             NetEvent::Refused(node) => self.state.inputs.push(Input::Refused(node)),
             NetEvent::Removed(node) => {
@@ -113,7 +122,13 @@ impl LoopActor {
             Ok(Message::Framed(frame)) if let Some(request) = HoldWithFiles::of(&frame) => {
                 self.on_hold_with_files(from, request)
             }
+            Ok(Message::Framed(frame)) if let Some(message) = ProblemMessage::of(&frame) => {
+                self.on_problem_message(from, message);
+            }
             Ok(message) => {
+                if message == Message::Leaving {
+                    self.evidence(from).on_stopping(StopReason::Unknown);
+                }
                 self.mend_with(from, &message);
                 self.state.inputs.push(Input::Received { from, message });
             }
@@ -140,7 +155,7 @@ impl LoopActor {
         }
     }
 
-    fn send_to_all(&self, message: &Message) {
+    pub(super) fn send_to_all(&self, message: &Message) {
         let Some(bytes) = encode_control_message(message) else { return };
         let connected = self.core.view().nodes.iter().filter(|(_, seen)| seen.connected);
         for (&node, _) in connected.filter(|&(&node, _)| node != self.context.me) {

@@ -11,6 +11,7 @@ impl LoopActor {
     /// Checks for changes that have causes outside of this program.
     pub(super) fn refresh(&mut self) {
         self.refresh_capacity();
+        self.look_for_shortage();
         self.context.clones.lock().unwrap_or_else(std::sync::PoisonError::into_inner).on_tick(self.now().at);
         let own = self.core.view().nodes.get(&self.context.me);
         exec::inventory::gpu::set_drained(

@@ -17,6 +17,7 @@ impl LoopActor {
         let mut reports = Vec::new();
         if let RunnerEvent::Connected { runner, .. } = &event {
             self.attempts.set_runner_process(runner.runner);
+            self.state.problems.runner_pid = Some(runner.runner.pid);
         }
         match event {
             RunnerEvent::Connected { attempts, .. } if !self.state.adopted => {
@@ -56,11 +57,13 @@ impl LoopActor {
                     installed.changed.extend(self.context.people_records());
                 }
                 crate::jobs::attempt::activity::log(&input);
+                self.note_start(&input);
                 self.before_input(&input);
                 self.state.inputs.push(input);
             }
             TaskReport::Tracked(update) => self.write_update(*update),
             TaskReport::Stored { ticket, result } => self.on_stored(ticket, result),
+            TaskReport::PathTested { node, result } => self.on_path_tested(node, result),
             TaskReport::RetryCommits => {
                 self.state.commits.retry();
                 self.commit_waiting();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use proto::Input;
 use proto::message::Accepting;
+use proto::problem::{ProblemMessage, StopReason};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ const INTERRUPT_MAX: Duration = Duration::from_secs(3);
 impl LoopActor {
     /// With `stop_jobs`, the loop continues until the ends of the jobs are in the log. Other nodes cannot tell whether
     /// the jobs of a node that has left still run, so they would show them as running and wait for them.
-    pub(super) fn begin_shutdown(&mut self, stop_jobs: bool, reply: oneshot::Sender<()>) {
+    pub(super) fn begin_shutdown(&mut self, reason: StopReason, stop_jobs: bool, reply: oneshot::Sender<()>) {
         if let Some(closing) = &mut self.state.closing {
             return closing.replies.push(reply);
         }
@@ -28,7 +29,7 @@ impl LoopActor {
             self.state.inputs.push(Input::Accepting(Accepting::Paused));
             deadline += self.attempts.longest_grace() + INTERRUPT_MAX;
         }
-        self.state.closing = Some(Closing { has_stopped_jobs, stop_jobs, deadline, replies: vec![reply] });
+        self.state.closing = Some(Closing { reason, has_stopped_jobs, stop_jobs, deadline, replies: vec![reply] });
     }
 
     pub(super) fn may_close(&self) -> bool {
@@ -49,6 +50,9 @@ impl LoopActor {
             if !matches!(tokio::time::timeout(GOODBYE_MAX, last).await, Ok(Ok(()))) {
                 tracing::warn!("the runner was not informed that this node shuts down");
             }
+        }
+        if let Some(closing) = &self.state.closing {
+            self.send_to_all(&ProblemMessage::Stopping(closing.reason).into());
         }
         self.state.inputs.push(Input::Leave);
         self.turn();

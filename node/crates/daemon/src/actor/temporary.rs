@@ -1,5 +1,6 @@
 //! What the event loop does about temporary nodes: it copies their files, forgets them, and ends if it is one.
 
+use proto::problem::StopReason;
 use proto::temporary::{Departure, Files, TemporaryInput};
 use proto::{Input, NodeId};
 use tokio::sync::oneshot;
@@ -42,7 +43,7 @@ impl LoopActor {
         if has_handed_over {
             let _ = std::fs::remove_file(self.context.home.leaving());
         }
-        self.begin_shutdown(true, oneshot::channel().0);
+        self.begin_shutdown(StopReason::Requested, true, oneshot::channel().0);
     }
 
     /// Whether `node` was temporary, and has left.

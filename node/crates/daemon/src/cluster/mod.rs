@@ -6,9 +6,9 @@ pub(crate) mod exclusion;
 pub(crate) mod lineage;
 mod members;
 pub(crate) mod net_orders;
-pub(crate) mod outdated;
 pub(crate) mod peers;
 pub(crate) mod reach;
+pub(crate) mod shortage;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

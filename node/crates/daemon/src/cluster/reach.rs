@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::node::UNREACHABLE_FACT;
 use futures::future::join_all;
 use proto::NodeId;
 use proto::membership::Liveness;
+use proto::problem::UNREACHABLE_FACT;
 use proto::view::NodeView;
 use tokio::sync::mpsc;
 
@@ -67,7 +67,7 @@ async fn live_name(context: &Context, node: NodeId) -> Option<String> {
     Some(seen.advert.as_ref().map_or_else(|| node.short(), |advert| advert.name.clone()))
 }
 
-pub(super) fn describe(names: &[String]) -> Option<String> {
+fn describe(names: &[String]) -> Option<String> {
     match names.len() {
         0 => None,
         1..=NAMED_MAX => Some(names.join(", ")),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::job::JobFetch;
 use proto::explain::{Explanation, UnfitNodes};
+use proto::problem::{Cause, Obstacle};
 use proto::{Capacity, GroupId, GroupSpec, JobId, NodeId};
 
 use crate::blob_link::progress::WaitingJobs;
@@ -92,6 +93,21 @@ impl Jobs {
             self.ask_workers(&[coordinator], PeerCall::unfit, WaitingJobs::note_unfit).await;
         }
         waiting.add_unfit(coordinator, job, explanation);
+        explanation.worker = self.stalled_worker(explanation.job, coordinator).await.or(explanation.worker);
+    }
+
+    /// The node that has got `job` from `coordinator`, if it cannot go on. Such a node still counts as alive, and cannot
+    /// say itself that it has the job.
+    async fn stalled_worker(&self, job: JobId, coordinator: NodeId) -> Option<NodeId> {
+        let mut stalled = self.context.event_loop.view().await.ok()?.problems;
+        stalled
+            .retain(|_, problem| matches!(problem.cause, Cause::Unresponsive | Cause::Blocked(Obstacle::LargePackets)));
+        if stalled.is_empty() || stalled.contains_key(&coordinator) {
+            return None;
+        }
+        let (_, worker) =
+            PeerCall::placement(job).within(PREPARING_TIMEOUT).send(&self.context, coordinator).await.ok()??;
+        stalled.contains_key(&worker).then_some(worker)
     }
 
     /// Answers [`PeerCall::unfit`].

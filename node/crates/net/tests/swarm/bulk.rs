@@ -68,7 +68,7 @@ async fn another_member_at_an_outdated_address_does_not_hide_a_node() {
     one.handle().order(NetCommand::Learn(two.id(), addrs)).await.unwrap();
     one.handle().order(NetCommand::Keep(BTreeSet::from([two.id()]))).await.unwrap();
     one.connected(two.id()).await;
-    assert!(!one.seen.contains(&net::NetEvent::Unreachable(two.id())), "{:?}", one.seen);
+    assert!(!one.seen.iter().any(|event| matches!(event, net::NetEvent::DialFailed { .. })), "{:?}", one.seen);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,7 @@ use crate::swarm_peer::{Peer, config, pair, peer, secret, started};
 use bytes::Bytes;
 use net::{DialError, FRAME_MAX, NetCommand, NetError, NetEvent, NetIdentity, SendError, start};
 use proto::NodeId;
+use proto::problem::Obstacle;
 use tokio::io::AsyncWriteExt as _;
 
 #[tokio::test]
@@ -41,15 +42,17 @@ async fn the_hello_has_version_protocols_and_addresses() {
 async fn an_outdated_node_is_refused_and_the_dialling_side_learns_what_to_do() {
     let mut new = peer().await;
     let old = started(net::NetConfig { version: "0.2.1".to_owned(), ..config(&NetIdentity::generate()) }).await;
-    let mut refused = new.handle().outdated_peers();
     for (from, to, remedy) in [(&old, &new, "upgrade this node"), (&new, &old, net::UPGRADE_STEPS)] {
         let error = from.handle().dial(to.addr()).await.unwrap_err().to_string();
         assert!(error.ends_with(remedy), "{error}");
-        assert_eq!(refused.recv().await.unwrap(), (old.id(), "0.2.1".to_owned()));
     }
     while let Some(event) = new.net.events.try_recv() {
         assert!(matches!(event, NetEvent::Listening(_)), "{event:?}");
     }
+    new.handle().order(NetCommand::Learn(old.id(), vec![old.addr()])).await.unwrap();
+    new.handle().order(NetCommand::Keep([old.id()].into())).await.unwrap();
+    let reported = |event: &NetEvent| matches!(event, NetEvent::DialFailed { obstacle: Obstacle::Outdated, .. });
+    new.until("the refusal of a member", |event| reported(event).then_some(())).await;
 }
 
 #[tokio::test]
@@ -142,7 +145,8 @@ async fn a_daemon_that_ended_is_distinguished_from_a_silent_host() {
     let since = std::time::Instant::now();
     one.event(NetEvent::Refused(gone)).await;
     assert!(since.elapsed() < Duration::from_secs(2), "{:?}", since.elapsed());
-    assert!(one.seen.iter().all(|event| !matches!(event, NetEvent::Unreachable(_))), "{:?}", one.seen);
+    let is_silence = |event: &NetEvent| matches!(event, NetEvent::DialFailed { obstacle: Obstacle::Silent, .. });
+    assert!(!one.seen.iter().any(is_silence), "{:?}", one.seen);
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
 use proto::pool::{Pool, PoolState};
+use proto::problem::Problem;
 use proto::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord, Marks, NodeRecord, Tally};
 use proto::verdict::visible_state;
 use proto::view::NodeView;
@@ -24,7 +25,7 @@ use crate::auth::rights;
 use api::blob::BundleInfo;
 use api::ending::EndingInfo;
 use api::job::{AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobStatus};
-use api::node::{AcceptingState, GpuInfo, NodeRef, NodeStatus, PresenceState};
+use api::node::{AcceptingState, GpuInfo, NodeProblem, NodeRef, NodeStatus, PresenceState};
 use api::overview::JobBrief;
 use api::record::{CheckoutInfo, RecordInfo};
 use api::runtime_info::RuntimeInfo;
@@ -44,7 +45,7 @@ pub(crate) struct Names {
     /// Owners who are at their desktops.
     present: BTreeMap<NodeId, Present>,
     gpu_notes: BTreeMap<NodeId, Vec<String>>,
-    unreachable: BTreeMap<NodeId, String>,
+    problems: BTreeMap<NodeId, Problem>,
     /// The members that this node cannot reach.
     absent: Vec<NodeId>,
     pub(crate) pools: Vec<(Pool, PoolState)>,
@@ -63,13 +64,12 @@ impl Names {
         });
         let present = view.nodes.iter().filter_map(|(node, seen)| Some((*node, Present::of(&seen.capacity)?)));
         let notes = view.nodes.iter().map(|(node, seen)| (*node, seen.capacity.gpu_notes()));
-        let unreachable = |seen: &NodeView| seen.capacity.facts.get(api::node::UNREACHABLE_FACT).cloned();
         Self {
             names: recorded.chain(reported).collect(),
             present: present.collect(),
             absent: view.nodes.iter().filter(|(_, seen)| seen.absence.is_some()).map(|(&node, _)| node).collect(),
             gpu_notes: notes.filter(|(_, notes)| !notes.is_empty()).collect(),
-            unreachable: view.nodes.iter().filter_map(|(node, seen)| Some((*node, unreachable(seen)?))).collect(),
+            problems: view.problems.clone(),
             ..Self::default()
         }
     }
@@ -93,9 +93,12 @@ impl Names {
         self.gpu_notes.get(&node).map_or(&[], Vec::as_slice)
     }
 
-    /// The live nodes that `node` cannot reach for files, with their addresses.
-    pub(crate) fn unreachable_from(&self, node: NodeId) -> Option<&str> {
-        self.unreachable.get(&node).map(String::as_str)
+    pub(crate) fn problem(&self, node: NodeId) -> Option<&Problem> {
+        self.problems.get(&node)
+    }
+
+    pub(crate) fn with_problems(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.problems.keys().copied()
     }
 
     pub(crate) fn has_present_owners(&self) -> bool {
@@ -142,6 +145,7 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
         name: names.name(id),
         is_me,
         presence,
+        problem: names.problem(id).map(|problem| node_problem(problem, seen)),
         accepting: match seen.accepting() {
             Accepting::Yes => AcceptingState::Yes,
             Accepting::Starting => AcceptingState::Starting,
@@ -176,6 +180,17 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
 /// Each start begins a new log. That is empty until the node has something to write.
 fn holds_log(seen: &NodeView, view: &ViewSnapshot) -> bool {
     if view.own_seq == 0 { seen.holds_earlier_logs } else { seen.acked_seq >= view.own_seq }
+}
+
+fn node_problem(problem: &Problem, seen: &NodeView) -> NodeProblem {
+    let (text, remedy) = problem.text_and_remedy();
+    NodeProblem {
+        kind: problem.kind().to_owned(),
+        text,
+        remedy,
+        address: problem.address.clone(),
+        since_unix_ms: seen.away_since_unix_ms,
+    }
 }
 
 /// Older nodes do not number their GPUs, so `position` is used for them.

@@ -7,7 +7,7 @@ pub(super) mod report;
 
 use std::collections::BTreeMap;
 
-use api::node::{AcceptingState, GpuInfo, NodeStatus, Nodes, PresenceState};
+use api::node::{AcceptingState, GpuInfo, NodeStatus, Nodes};
 use api::submit::{NodeCountInfo, SubmitRequest};
 use api::{Finding, Verdict};
 use futures::future::try_join_all;
@@ -19,7 +19,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::follow::interruptible;
 use crate::options::of_values;
-use crate::output::{Printer, say, serde_text};
+use crate::output::{Printer, say};
 use crate::submit::prepare_job;
 use probes::{ProbeResult, Probes, finding};
 
@@ -98,15 +98,12 @@ fn ring<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
 
 async fn check_node<'a>(probes: &Probes, node: &'a NodeStatus) -> Result<NodeResult<'a>, CliError> {
     let mut result = NodeResult { node, findings: Vec::new(), runs_jobs: false, has_torch: false, vendor: None };
-    let obstacle = if node.presence != PresenceState::Alive {
-        Some((Verdict::Bad, format!("its state is {}", serde_text(&node.presence)), "run fnode doctor there"))
-    } else if matches!(node.accepting, AcceptingState::Paused | AcceptingState::Draining) || node.cpu_milli == 0 {
-        Some((Verdict::Skipped, "it accepts no jobs".to_owned(), "see fnode node show"))
-    } else {
-        None
-    };
-    if let Some((verdict, text, remedy)) = obstacle {
-        result.findings.push(finding(&node.name, verdict, &text, remedy));
+    if let Some(problem) = crate::doctor::cluster::problem(node) {
+        result.findings.push(Finding { subject: node.name.clone(), verdict: Verdict::Bad, ..problem });
+        return Ok(result);
+    }
+    if matches!(node.accepting, AcceptingState::Paused | AcceptingState::Draining) || node.cpu_milli == 0 {
+        result.findings.push(finding(&node.name, Verdict::Skipped, "it accepts no jobs", "see fnode node show"));
         return Ok(result);
     }
     let probed = probes.run(&probes.request("torch", &[node])).await?;

@@ -3,7 +3,7 @@
 use axum::Json;
 use proto::record::{GroupRecord, JobRecord};
 use proto::reuse::ReuseStage;
-use proto::{JobId, Member};
+use proto::{JobId, Member, NodeId};
 
 use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
@@ -32,6 +32,7 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
             }
             // Only the coordinator and the worker know that a job has left the queue.
             if matches!(explanation.state, JobStatus::Queued | JobStatus::Preparing)
+                && !explanation.summary.starts_with(explain::WAITS_FOR_NODE)
                 && let Some(fetch) = node.jobs().fetching(&view).await.get(&id)
             {
                 (explanation.state, explanation.summary) = (JobStatus::Preparing, format!("it {fetch}"));
@@ -39,8 +40,19 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
                 explanation.nodes.clear();
             }
             let away = away(&node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
-            if explanation.state != JobStatus::Queued && !away.is_empty() {
+            let worker = explanation.worker.as_ref().and_then(|worker| worker.id.parse::<NodeId>().ok());
+            let in_the_way = worker.and_then(|worker| crate::outage::in_the_way_of_preparation(worker, &view));
+            if explanation.state == JobStatus::Preparing
+                && let Some(reason) = in_the_way.and_then(|node| explain::of_problem(node, &names))
+            {
+                (explanation.summary, explanation.help) = reason;
+            } else if explanation.state != JobStatus::Queued && !away.is_empty() {
                 explanation.summary = away;
+                if let Some(problem) =
+                    worker.and_then(|worker| names.problem(worker)).filter(|it| it.is_of_connection())
+                {
+                    explanation.help = problem.text_and_remedy().1;
+                }
             } else if explanation.state == JobStatus::Queued {
                 explanation.summary = crate::outage::with_deferral(explanation.summary, &view);
             }
