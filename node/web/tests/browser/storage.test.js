@@ -73,6 +73,7 @@ scenario('a drained node shows its handover until a new node has its files', asy
   await manage('beta', 'Undrain');
   gamma.kill();
   await see(/^down$|daemon is down/);
+  await see(/gamma: its daemon at .* has crashed or was killed/);
   await manage('gamma', 'Remove');
   await see('Everything has enough copies without gamma');
   await confirm();

@@ -2,11 +2,11 @@
 
 import { html } from '../../vendor/preact.js';
 import { get, isOwner } from '../../core/api.js';
-import { byName, bytes, capitalized, plural, sortedByName } from '../../core/format.js';
+import { byName, bytes, capitalized, plural, sentence, sortedByName } from '../../core/format.js';
 import { quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { href, useTitle } from '../../core/route.js';
-import { Button, Empty, Facts, JobLink, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
+import { Button, Empty, Facts, JobLink, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation, partsOf } from '../now/capacity.js';
 import { Topology } from '../now/topology.js';
 import { explainJoining, labelsOf, NodeMenu } from './actions.js';
@@ -55,9 +55,16 @@ function List({ nodes, running }) {
     <${PageHead} title="Nodes" lead=${lead}>
       ${isOwner() && html`<${Button} icon="plus" kind="primary" onClick=${explainJoining}>Add a node<//>`}
     <//>
-    <${Table} columns=${columns} rows=${sortedByName(nodes)} keyOf=${(node) => node.id} />
+    <div class="stack">
+      <${Table} columns=${columns} rows=${sortedByName(nodes)} keyOf=${(node) => node.id} />
+      ${sortedByName(nodes).map((node) => node.problem && html`<${Problem} key=${node.id} node=${node} />`)}
+    </div>
   `;
 }
+
+const Problem = ({ node: { name, problem } }) => html`
+  <${Notice} kind="warning"><b>${name}:</b> ${problem.text}. ${sentence(problem.remedy)}<//>
+`;
 
 function Node({ node, jobs }) {
   const columns = [
@@ -66,10 +73,12 @@ function Node({ node, jobs }) {
     ['Reserved', reservation, 'number'],
     ['Started', (job) => html`<${Time} at=${job.started_unix_ms} />`, 'number muted wide'],
   ];
+  const report = node.problem && `${node.problem.text}; ${node.problem.remedy}`;
+  const otherFacts = Object.entries(node.facts).filter(([, text]) => text !== report);
   const facts = [
     ...node.gpus.map((gpu, at) => [`GPU ${gpu.number ?? at}`, `${gpu.name}, ${bytes(gpu.memory_bytes)}`]),
     ...(node.gpu_notes?.length ? [['Unavailable', node.gpu_notes.join('. ')]] : []),
-    ...Object.entries(node.facts).map(([name, text]) => [
+    ...otherFacts.map(([name, text]) => [
       capitalized(name.replaceAll('_', ' ')).replace(/^(Cpu|Os)\b/, (word) => word.toUpperCase()),
       text,
     ]),

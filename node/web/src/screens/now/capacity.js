@@ -5,13 +5,15 @@ import { count, cpus, plural, sum } from '../../core/format.js';
 const PRESENCE = { suspect: 'not responding', daemon_down: 'daemon is down', down: 'down', unknown: 'not seen yet' };
 
 export const isReachable = (node) => node.presence === 'alive';
-export const acceptsJobs = (node) => isReachable(node) && node.accepting === 'yes' && !node.facts?.owner_active;
+export const acceptsJobs = (node) =>
+  isReachable(node) && !node.problem && node.accepting === 'yes' && !node.facts?.owner_active;
 export const freeGpus = (node) =>
   node.gpus.filter((gpu) => !gpu.is_leased && !gpu.is_reserved && !gpu.is_unavailable).length;
 export const reservation = (job) => (job.gpus ? plural(job.gpus, 'GPU') : cpus(job.cpu_milli));
 
 export function nodeState(node) {
   if (!isReachable(node)) return PRESENCE[node.presence];
+  if (node.problem) return 'has a problem';
   if (node.accepting === 'yes' && node.facts?.owner_active) return 'paused for its owner';
   if (acceptsJobs(node) && node.temporary) return 'ready, temporary';
   return acceptsJobs(node) ? 'ready' : node.accepting;

@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { session } from '../../core/api.js';
-import { byName, bytes, cpus, plural } from '../../core/format.js';
+import { byName, bytes, cpus, plural, sentence } from '../../core/format.js';
 import { jobName } from '../../core/job.js';
 import { jobHref } from '../../core/route.js';
 import { Bar, classes } from '../../ui/basics.js';
@@ -37,11 +37,9 @@ function Node({ node, jobs }) {
         <span class="faint cut">${hardware(node)}</span>
         ${!acceptsJobs(node) && html`<span class="attention push">${nodeState(node)}</span>`}
       </header>
-      ${
-        isReachable(node)
-          ? html`<${Load} node=${node} jobs=${jobs} />`
-          : html`<p class="muted">It cannot be reached. ${affected}</p>`
-      }
+      ${node.problem && html`<p>${sentence(node.problem.text)}</p>`}
+      ${node.problem && html`<p class="muted">${sentence(node.problem.remedy)}</p>`}
+      ${isReachable(node) ? html`<${Load} node=${node} jobs=${jobs} />` : html`<p class="faint">${affected}</p>`}
     </article>
   `;
 }
