@@ -29,6 +29,7 @@ mod mlflow;
 mod outage;
 mod page;
 mod page_size;
+mod params;
 mod people;
 mod pipelines;
 mod pools;

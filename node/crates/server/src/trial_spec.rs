@@ -44,10 +44,9 @@ pub(crate) fn spec_to_repeat(
     Ok(spec)
 }
 
-/// The command that a trial of the sweep `spec` has with these parameters. `None` if `spec` is not a sweep, or if
-/// `params_json` is not JSON.
-pub(crate) fn command_of_trial(spec: &GroupSpec, params_json: &str) -> Option<Vec<String>> {
-    let (space, params) = (Definition::of(spec)?.space, serde_json::from_str::<Value>(params_json).ok()?);
+/// The command that a trial of the sweep `spec` has with these parameters. `None` if `spec` is not a sweep.
+pub(crate) fn command_of_trial(spec: &GroupSpec, params: &Value) -> Option<Vec<String>> {
+    let space = Definition::of(spec)?.space;
     let is_exact = Feature::ExactValues.is_required(&spec.requirement);
-    Some(proto::sweep::command::fill(&spec.command, &space, &space.flatten(&params), is_exact))
+    Some(proto::sweep::command::fill(&spec.command, &space, &space.flatten(params), is_exact))
 }

@@ -230,15 +230,14 @@ scenario('an edited trial runs with the parameters that it records', async () =>
   await texts('.log div', ['got 0.04 --opt=adam']);
 
   await press('Edit and run');
-  await field('Command').fill('echo got 0.04 --opt=lion');
-  await see('differ in opt.');
+  await role('textbox', 'Parameters').fill('{"lr": 0.04, "opt": "lion"}');
   await press('Run');
-  await role('textbox', 'Parameters').fill('{"lr": 0.3, "opt": "lion"}');
-  await see('differ in lr.');
-  await role('checkbox', 'Run it anyway').check();
+  await see('the command gives it adam');
+  await role('textbox', 'Parameters').fill('{"lr": 0.04, "opt": "adam"}');
+  await field('Command').fill('echo got 0.04 --opt=lion');
   await confirm();
   await texts('.log div', ['got 0.04 --opt=lion']);
-  await texts('[aria-label=Parameters] dd', ['0.3', 'lion']);
+  await texts('[aria-label=Parameters] dd', ['0.04', 'lion']);
 });
 
 scenario('Now lists jobs by their end, keeps my failures, and names the job that another one needed', async () => {

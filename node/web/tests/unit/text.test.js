@@ -8,7 +8,6 @@ import { byName, bytes, duration, parameter, time, value } from '../../src/core/
 import { allOf, direction, jobName, jobOfRun, quote } from '../../src/core/job.js';
 import { labelsFor } from '../../src/core/labels.js';
 import { exactSize, indentJson, joinWords, parseSize, splitWords } from '../../src/screens/job/command.js';
-import { disagreements } from '../../src/screens/job/disagreements.js';
 import { LINES_MAX, LogBuffer, parseLine } from '../../src/screens/job/log-buffer.js';
 
 function linesOf(text, chunk = Infinity) {
@@ -126,25 +125,4 @@ test('short labels keep what differs, and whole numbers', () => {
   ]);
   deepEqual(labels(16, 'lr=8.851e-5,optimizer=adam'), ['lr=8.851e-5…izer=adam']);
   deepEqual(labels(12, 'encoder.layer.1.attention', 'encoder.layer.2.attention'), ['…yer.1.atte…', '…yer.2.atte…']);
-});
-
-test('an edit that separates the parameters from the command is found', () => {
-  const side = (command, params) => ({ command: splitWords(command), params: JSON.stringify(params) });
-  for (const [command, params, editedCommand, editedParams, expected] of [
-    ['t --lr=0.1 --opt sgd', { lr: 0.1, opt: 'sgd' }, null, { lr: 0.4, opt: 'adam' }, 'lr,opt'],
-    ['t --lr=0.1', { lr: 0.1 }, 't --lr=0.4', null, 'lr'],
-    ['t --lr=0.1', { lr: 0.1 }, 't --lr 4e-1', { lr: 0.4 }, ''],
-    ['t --lr=0.1', { lr: 0.1 }, 't', null, 'lr'],
-    ['t --lr=0.1', { lr: 0.1 }, null, { lr: 0.1, depth: 3 }, 'depth'],
-    ['t --a 1 --b 2', { a: 1, b: 2 }, null, { a: 2, b: 1 }, 'a,b'],
-    ['t --learning-rate 0.1', { lr: 0.1 }, null, { lr: 0.4 }, 'lr'],
-    ["sh -c 't +net.size=[1,2] 7'", { net: { size: [1, 2] }, n: 7 }, null, { net: { size: [1, 3] }, n: 7 }, 'net.size'],
-    ['t --use-amp --x=None', { use_amp: true, x: null }, null, { use_amp: false, x: null }, 'use_amp'],
-    ['t --use-amp', { use_amp: true }, 't', { use_amp: false }, ''],
-    ['python3 train.py', { lr: 0.1 }, null, { lr: 0.4, depth: 3 }, ''],
-    ['python3 train.py', { lr: 0.1 }, 'python3 train.py --lr 0.4', null, 'lr'],
-  ]) {
-    const after = side(editedCommand ?? command, editedParams ?? params);
-    equal(disagreements(side(command, params), after).join(), expected, JSON.stringify(after));
-  }
 });

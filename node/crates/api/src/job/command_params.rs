@@ -11,6 +11,12 @@ const PARAMS_MAX: usize = 200;
 /// Python program with parameters.
 #[must_use]
 pub fn command_params(command: &[String]) -> BTreeMap<String, Value> {
+    command_options(command).into_iter().map(|(name, text)| (name, value_of(&text))).collect()
+}
+
+/// Like [`command_params`], with the values as they are written.
+#[must_use]
+pub fn command_options(command: &[String]) -> BTreeMap<String, String> {
     let script = match command {
         [shell, .., flag, script] if shell.ends_with("sh") && !shell.contains('.') && is_script_flag(flag) => script,
         _ => return of_program(command),
@@ -38,7 +44,7 @@ fn is_script_flag(word: &str) -> bool {
     word.starts_with('-') && !word.starts_with("--") && word.contains('c')
 }
 
-fn of_program(command: &[String]) -> BTreeMap<String, Value> {
+fn of_program(command: &[String]) -> BTreeMap<String, String> {
     let is_papermill = command.iter().any(|word| word.ends_with("papermill"));
     let script = command.iter().find(|word| word.ends_with(".py"));
     let is_number = |word: &&String| value_of(word).is_number();
@@ -69,7 +75,11 @@ fn of_program(command: &[String]) -> BTreeMap<String, Value> {
             name.starts_with(char::is_alphabetic) && name.chars().all(|it| it.is_alphanumeric() || "_-./".contains(it));
         // A placeholder gets its value when the job starts.
         if is_name && !text.contains(['$', '{']) {
-            params.insert(name.replace('-', "_"), value_of(&text));
+            let name = name.replace('-', "_");
+            // Of `--amp` and `--no-amp`, the last one counts.
+            let opposite = name.strip_prefix("no_").map_or_else(|| format!("no_{name}"), str::to_owned);
+            params.retain(|other, value| *other != opposite || value != "true");
+            params.insert(name, text);
         }
     }
     params
@@ -95,6 +105,7 @@ mod tests {
             ("python t.py --lr 1e-3 data --batch-size=8 --amp", json!({"lr": 0.001, "batch_size": 8, "amp": true})),
             ("torchrun --standalone t.py --low -1 --sizes 64 32 -v", json!({"low": -1, "sizes": "64 32"})),
             ("python t.py model=big +optim.lr=0.1 model=small", json!({"model": "small", "optim.lr": 0.1})),
+            ("python t.py --amp --no-amp --no-log --log", json!({"no_amp": true, "log": true})),
             ("python -c a=1;b --port $PORT -- x --=1 -D=2", json!({})),
             ("papermill a.ipynb b.ipynb -p rate -0.1 -r net big", json!({"rate": -0.1, "net": "big"})),
             ("bash -ec 'cd a && A=1 python t.py --lr 2 --amp > log; ls --all'", json!({"lr": 2, "amp": true})),

@@ -13,7 +13,7 @@ pub mod queue;
 pub mod session;
 
 pub use attempt::{AttemptInfo, AttemptTimes, CheckpointInfo};
-pub use command_params::command_params;
+pub use command_params::{command_options, command_params};
 pub use counts::Counts;
 pub use fetching::JobFetch;
 pub use log::{LogEvent, LogQuery};

@@ -1,33 +1,19 @@
-// The dialog that runs a job again with changes. It keeps the recorded parameters and the command together.
+// The dialog that runs a job again with changes. The node keeps its parameters and its command together.
 
-import { html, useState } from '../../vendor/preact.js';
-import { Checkbox, Notice } from '../../ui/basics.js';
+import { html } from '../../vendor/preact.js';
+import { Checkbox } from '../../ui/basics.js';
 import { rerun } from '../../ui/job-actions.js';
 import { ask, Field } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { indentJson, joinWords, optionWords, splitWords } from './command.js';
-import { disagreements } from './disagreements.js';
 
+const HINT = 'An option that you change also changes the parameter of that name.';
 const TRIAL_HINT = 'If you change only the parameters, the sweep puts them into the command.';
 
 const textsOf = (job) => ({ command: joinWords(job.command), params: indentJson(job.params_json) });
 
-function conflictsOf(job, { command, params }) {
-  const first = textsOf(job);
-  if (command === first.command && (job.sweep || params === first.params)) return [];
-  try {
-    return disagreements({ command: job.command, params: job.params_json }, { command: splitWords(command), params });
-  } catch {
-    // The text is not complete yet. If it stays so, the submission reports it.
-    return [];
-  }
-}
-
 function CommandFields({ job }) {
-  const [first] = useState(textsOf(job));
-  const [texts, setTexts] = useState(first);
-  const onInput = ({ target }) => setTexts((old) => ({ ...old, [target.name]: target.value }));
-  const conflicts = conflictsOf(job, texts).join(', ');
+  const first = textsOf(job);
   return html`
     <${Field}
       label="Command"
@@ -36,8 +22,7 @@ function CommandFields({ job }) {
       rows="2"
       required=${!job.image}
       value=${first.command}
-      hint=${job.sweep && TRIAL_HINT}
-      onInput=${onInput}
+      hint=${job.sweep ? TRIAL_HINT : HINT}
     />
     <${Field}
       label="Parameters"
@@ -46,18 +31,7 @@ function CommandFields({ job }) {
       rows="8"
       value=${first.params}
       hint="A JSON object. The job reads it with foundations.load_parameters()."
-      onInput=${onInput}
     />
-    ${
-      conflicts &&
-      html`
-        <${Notice} key=${conflicts} kind="warning">
-          <b>The command and the parameters differ in ${conflicts}.</b>
-          <p>The job would record values that its command does not have. Change both fields.</p>
-          <${Checkbox} required>Run it anyway<//>
-        <//>
-      `
-    }
   `;
 }
 

@@ -16,7 +16,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::repeats;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
-use crate::trial_spec::{command_of_trial, spec_of_trial, spec_to_repeat};
+use crate::trial_spec::{spec_of_trial, spec_to_repeat};
 use crate::versions;
 use api::error::{ErrorBody, ErrorCode};
 use api::part::PartRequest;
@@ -124,7 +124,7 @@ pub(crate) async fn rerun(
     node: NodeHandle,
     caller: Caller,
     Path(id): Path<String>,
-    OptionalJson(request): OptionalJson<RerunRequest>,
+    OptionalJson(mut request): OptionalJson<RerunRequest>,
 ) -> ApiResult<SubmitResponse> {
     if let Some(response) = repeats::submitted(&node, "").await? {
         return Ok(axum::Json(response));
@@ -157,9 +157,8 @@ pub(crate) async fn rerun(
     }
     let inputs = spec.options.job_inputs.as_deref().unwrap_or_default();
     let waited = spec.after.iter().any(|it| inputs.iter().all(|(job, _)| *job != it.on)) && !options.has("after");
-    let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
-    let command = request.command.clone().or(of_params);
-    change(&node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
+    crate::params::keep_together(&submitted.spec, &spec, &mut request)?;
+    change(&node, &mut spec, RerunRequest { resume: false, failed: false, ..request }).await?;
     check_input(id, &spec)?;
     if takes_outputs == Some(true) {
         // Outputs are what a checkpoint of the whole directory has.
