@@ -164,7 +164,8 @@ fn options_by_parameter(command: &[String], labels: &[(String, String)]) -> Vec<
 /// A value at a position, or of an option with another name, may be that of a parameter or may only equal it.
 fn warn_about_unnamed((old_command, old_params): (&[String], &Value), (command, params): (&[String], &Value)) {
     let named = command_options(command);
-    for (name, pointer) in pointers(old_params).into_iter().filter(|(name, _)| !named.contains_key(name)) {
+    let is_named = |name: &str| named.contains_key(name) || named.contains_key(&format!("no_{name}"));
+    for (name, pointer) in pointers(old_params).into_iter().filter(|(name, _)| !is_named(name)) {
         let (Some(old), Some(new)) = (old_params.pointer(&pointer), params.pointer(&pointer)) else { continue };
         let label = label_of(old_command, &python(old));
         let has = |command: &[String], value: &Value| match &label {
