@@ -54,7 +54,7 @@ def tar(entries):
     return data.getvalue()
 
 
-def image(version):
+def image(version, **settings):
     """What `docker save` would write. All versions share their first layer."""
     programs = {"bin/" + name: "busybox" for name in "sh cat echo env httpd id ls sleep stat touch".split()}
     base = {"bin": None, "bin/busybox": pathlib.Path(BUSYBOX).read_bytes(), "lib": "usr/lib", "lib64": "usr/lib64"}
@@ -66,6 +66,7 @@ def image(version):
         "config": {"Env": ["PATH=/bin"], "Entrypoint": ["env", "ENTERED=yes"], "Cmd": "httpd -f -h /www".split()},
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest() for layer in layers]},
     }
+    config["config"].update(settings)
     index = [{"Config": "config.json", "RepoTags": ["localhost/tiny:1"], "Layers": ["0.tar", "1.tar"]}]
     texts = {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps(index).encode()}
     return tar({"0.tar": layers[0], "1.tar": layers[1], **texts})
@@ -200,7 +201,7 @@ class Scenarios:
             self.skipTest("another engine runs this scenario; FNODE_TEST_ALL_ENGINES=1 runs it here, too")
 
     def submit(self, script, *options, **more):
-        command = ["submit", "--project", "p", "--image", "tiny:1", *(options or ["--no-bundle"])]
+        command = ["submit", "--project", "p", *([] if "--image" in options else ["--image", "tiny:1"]), *(options or ["--no-bundle"])]
         return self.json(*command, "--", "sh", "-c", script, **more)["id"]
 
     def ended(self, job):
@@ -283,6 +284,25 @@ class Scenarios:
             self.assertRegex(self.fnode("job", "show", job), r"score\W+42")
             self.assertIn("double", self.fnode("cache", "list"))
         self.assert_no_container()
+
+    @tiers.gate
+    def test_a_job_without_its_files_stays_in_the_directory_of_its_image(self):
+        (self.dir / "app.tar").write_bytes(image(b"app", WorkingDir="/www"))
+        self.fnode("image", "add", "app:1", "--file", "app.tar")
+        (self.dir / "given").mkdir()
+        (self.dir / "given/version").write_text("given")
+
+        def log(*options, script="cat version; echo"):
+            job = self.submit(script, *options)
+            self.assertEqual(self.ended(job)["state"], "completed", self.fnode("logs", job))
+            return self.fnode("logs", job)
+
+        self.assertEqual(log("--no-bundle", "--image", "app:1"), "app\n")
+        self.assertEqual(log("given", "--image", "app:1"), "given\n")
+        for options in (["--image", "app:1", "--writes", "kept"], []):
+            self.assertEqual(log("--no-bundle", *options, script="touch kept /job/other $TMPDIR/x; ls"), "kept\nother\n")
+        said = log("--no-bundle", "--image", "app:1", script="touch model.pt .hidden")
+        self.assertIn("the job wrote /www/model.pt into its container, which is not kept", said)
 
     def test_a_job_has_a_short_tmpdir_and_its_files_in_the_home_last(self):
         for user in [{}, {"FNODE_USER": "stranger"}] if self.uid == 0 else [{}]:

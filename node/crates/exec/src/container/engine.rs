@@ -57,6 +57,8 @@ pub struct LocalImage {
     pub built: String,
     /// The variable `PYTHONPATH` of the image, or an empty text.
     pub python_path: String,
+    /// Whether it has a `WORKDIR`.
+    pub has_directory: bool,
 }
 
 /// A call of the engine has failed. The text has its own words.
@@ -139,7 +141,8 @@ impl Engine {
         let mut variables = found[0]["Config"]["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let python_path = variables.find_map(|pair| pair.strip_prefix("PYTHONPATH=")).unwrap_or_default().to_owned();
         let (architecture, built) = (text("Architecture").to_owned(), text("Created").to_owned());
-        Ok(is_hex(id).then(|| LocalImage { id: id.to_owned(), architecture, built, python_path }))
+        let has_directory = found[0]["Config"]["WorkingDir"].as_str().is_some_and(|dir| !matches!(dir, "" | "/"));
+        Ok(is_hex(id).then(|| LocalImage { id: id.to_owned(), architecture, built, python_path, has_directory }))
     }
 
     /// Pulls an image from its registry.

@@ -3,9 +3,11 @@
 //! `probe.rs` finds an engine, and `engine.rs` calls it. `plan.rs` has the options of a container, and `cdi.rs`
 //! the names of its GPUs. `supervisor.rs` is
 //! the process that the runner starts for the job, and `processes.rs` signals and measures the container. This file
-//! has the files by which the daemon learns about a container. `entry.rs` runs further commands in one.
+//! has the files by which the daemon learns about a container. `entry.rs` runs further commands in one, and
+//! `changes.rs` finds what a job has left in it.
 
 mod cdi;
+mod changes;
 mod engine;
 mod entry;
 mod plan;

@@ -140,6 +140,13 @@ async fn run(
         usage: Usage::default(),
     };
     let ending = supervisor.watch(&mut signals).await;
+    // A job that must stop has no time left for this.
+    if plan.proxy.is_none() && supervisor.deadline.is_none() && matches!(ending, Ending::Exited { .. }) {
+        match super::changes::warning(plan) {
+            Ok(warning) => warning.iter().for_each(|text| say(text)),
+            Err(error) => say(&format!("cannot tell what the job wrote into its container: {error}")),
+        }
+    }
     Ok(ContainerReport { ending, usage: supervisor.usage })
 }
 

@@ -10,6 +10,7 @@ use proto::core_io::Run;
 use proto::image::Image;
 use proto::job::StartFailure;
 use proto::version::from_text;
+use proto::{GroupSpec, JobRole};
 use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::error::system;
@@ -55,8 +56,9 @@ pub(in crate::jobs) async fn wrap(
         start.command = crate::jobs::rounds::meeting::launched(jobs, spec, spec.command.clone());
     }
     let (proxy, ports) = serve(&image, &order, &mut start).map_err(|error| system(&error))?.unzip();
-    // The command of an image, and a server without files, expect the working directory of the image.
-    let keeps_directory = start.command.is_empty() || (proxy.is_some() && spec.bundle.is_none());
+    // The command of an image, and work without files, expect the working directory of the image.
+    let has_no_files = if proxy.is_some() { spec.bundle.is_none() } else { local.has_directory && !has_files(spec) };
+    let keeps_directory = start.command.is_empty() || has_no_files;
     if let Some(environment) = spec.environment.as_ref().filter(|_| !keeps_directory) {
         start.command.splice(..0, ["sh", "-c", INSTALL, &environment.path].map(str::to_owned));
     }
@@ -83,6 +85,17 @@ pub(in crate::jobs) async fn wrap(
     let mut own: BTreeMap<String, String> = own.filter(|(name, _)| !name.starts_with("FNODE_WARM")).collect();
     own.insert(PAUSES_ITSELF.to_owned(), "1".to_owned());
     Ok(plan.into_order(&exe, start, own))
+}
+
+/// Whether a job gets files in its own directory, or its options name paths there.
+fn has_files(spec: &GroupSpec) -> bool {
+    let options = &spec.options;
+    spec.bundle.is_some_and(|bundle| bundle.files > 0)
+        || proto::pipeline::input_paths(spec).next().is_some()
+        || options.checkpoint.is_some()
+        || options.writes.is_some()
+        || spec.command.iter().any(|word| word.ends_with(layout::PARAMS_FILE))
+        || matches!(spec.role, JobRole::Workspace(_) | JobRole::Replica { .. })
 }
 
 /// Returns the names of the job's GPUs for NVIDIA's hook and for CDI. One of the lists is empty.
