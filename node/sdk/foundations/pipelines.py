@@ -19,7 +19,7 @@ import tempfile
 import time
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, Optional, Union
 
-from . import _client, _program
+from . import _client, _program, _project
 from ._jobs import submit_options
 
 __all__ = ["Pipeline", "get", "list", "run"]
@@ -164,8 +164,11 @@ def get(pipeline: str) -> Pipeline:
 
 
 def list(project: Optional[str] = None, limit: int = 50, user: Optional[str] = None) -> List[Pipeline]:
-    """The newest pipelines of the cluster, a project or a user. `limit` is at most 200."""
-    query = _client.query({"project": project or "", "user": user or "", "limit": str(limit)})
+    """The newest pipelines of the cluster, a project or a user. `limit` is at most 200.
+
+    :param project: the default is the project that ``fnode.toml`` names. Without that, or with ``""``, all projects count.
+    """
+    query = _client.query({"project": _project.of_list(project), "user": user or "", "limit": str(limit)})
     return [Pipeline(info) for info in _client.default().request("GET", "/pipelines?" + query)["pipelines"]]
 
 

@@ -14,7 +14,7 @@ import datetime
 import os
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Sequence, Union
 
-from . import _client, _program
+from . import _client, _program, _project
 from ._errors import DaemonError
 from ._jobs import submit_options
 
@@ -160,8 +160,11 @@ def get(name: str) -> Schedule:
 
 
 def list(project: Optional[str] = None, user: Optional[str] = None) -> List[Schedule]:
-    """All schedules, or those of a project or a user, sorted by name."""
-    query = _client.query({"project": project or "", "user": user or ""})
+    """All schedules, or those of a project or a user, sorted by name.
+
+    :param project: the default is the project that ``fnode.toml`` names. Without that, or with ``""``, all projects count.
+    """
+    query = _client.query({"project": _project.of_list(project), "user": user or ""})
     found = _client.default().request("GET", "/schedules?" + query)
     return [Schedule(info) for info in found["schedules"]]
 

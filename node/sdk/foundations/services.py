@@ -16,7 +16,7 @@ import os
 from typing import Any, Dict, Iterable, List, Mapping, Optional, Sequence, Union
 from urllib.parse import quote, urlsplit
 
-from . import _client, _program
+from . import _client, _program, _project
 from ._errors import ServiceError
 from ._jobs import submit_options
 from ._jobs.deployment import Deployment
@@ -213,8 +213,11 @@ def get(name: str) -> Service:
 
 
 def list(project: Optional[str] = None, user: Optional[str] = None) -> List[Service]:
-    """All services, or those of a project or a user, sorted by name."""
-    query = _client.query({"project": project or "", "user": user or ""})
+    """All services, or those of a project or a user, sorted by name.
+
+    :param project: the default is the project that ``fnode.toml`` names. Without that, or with ``""``, all projects count.
+    """
+    query = _client.query({"project": _project.of_list(project), "user": user or ""})
     found = _client.default().request("GET", "/services?" + query)
     return [Service(info) for info in found["services"]]
 

@@ -198,6 +198,18 @@ class Commands(Lab):
         self.assertRegex(self.laptop("jobs", "--sort", "-submitted").stdout, r"(?s)ada +stopped.*first +ada +completed")
 
     @tiers.gate
+    def test_a_project_gives_its_name(self):
+        self.log_in()
+        self.write("clone/fnode.toml", 'project = "shop"\n', newline="\r\n")
+        self.json("submit", "--no-bundle", "--project", "other", "--", "true")
+        os.chdir("clone")
+        self.assertEqual(self.json("jobs")["jobs"], [])
+        self.json("submit", "--", "true")
+        self.lab.run("one", "submit", "--no-bundle", "--project", "shop", "--", "true")
+        for options, projects in ([], ["shop", "shop"]), (["--mine"], ["shop"]), (["--all-projects"], ["shop", "shop", "other"]):
+            self.assertEqual([job["project"] for job in self.json("jobs", *options)["jobs"]], projects)
+
+    @tiers.gate
     def test_a_script_is_tracked_while_it_runs(self):
         self.log_in()
         process = self.begin(TRACKED)

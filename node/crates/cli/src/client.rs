@@ -123,10 +123,7 @@ impl Client {
 
     /// Tells the node whose work a name means first, and whether the command changes that work.
     pub(crate) fn with_names(self, change: bool) -> Self {
-        let project = super::project_or_default(None)
-            .ok()
-            .flatten()
-            .or_else(|| Some(std::env::current_dir().ok()?.file_name()?.to_str()?.to_owned()));
+        let project = crate::project::here(None, crate::project::ALL_SOURCES).ok().flatten();
         let context = query(&[
             ("user", super::named_user()),
             ("project", project.unwrap_or_default()),

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::project::{self, Source};
 use api::image::{AddImageRequest, AddImageResponse, ImageInfo, Images};
 use comfy_table::Cell;
 use proto::{ByteSize, ContentId};
@@ -22,7 +23,7 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
                 Some(path) => send(&mut client, &path, output.is_json()).await?,
                 None => String::new(),
             };
-            let project = project.or_else(super::project_of_job).unwrap_or_default();
+            let project = project::here(project.as_deref(), Source::Job..=Source::File)?.unwrap_or_default();
             let request = AddImageRequest { name, archive, project, for_job: false };
             output.finish(&add(&mut client, request, output.is_json()).await?, added)
         }

@@ -28,6 +28,7 @@ mod page;
 mod pipeline;
 mod pool;
 mod program;
+mod project;
 mod run;
 mod schedule;
 mod sdk;
@@ -176,30 +177,14 @@ fn named_user() -> String {
     named("FNODE_USER").or_else(|| named("FOUNDATIONS_USER")).unwrap_or_default()
 }
 
-/// The project of the job in which this command runs. It is the default for everything that the command creates,
-/// because the work of a closed project must stay in it.
-fn project_of_job() -> Option<String> {
-    let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    set("FNODE_JOB_ID").and(set("FNODE_PROJECT"))
-}
-
-/// The project for the work of a directory: the given one, that of the calling job, or the setting `default_project`.
-/// `None`: the name of the directory is used.
-fn project_or_default(given: Option<&str>) -> Result<Option<String>, CliError> {
-    match given.map(str::to_owned).or_else(project_of_job) {
-        Some(project) => Ok(Some(project)),
-        None => atlas::config::ConfigDirs::of_process().default_project().map_err(|error| CliError::Wrong(error.0)),
-    }
-}
-
 /// Executes the commands that need the daemon.
 async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
     let client = if command.changes_work() { client.with_names(true) } else { client };
     match command {
         Command::Run(args) => run::run(client, *args, output).await,
         Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
-        Command::Jobs(args) => jobs::list(client, &args, output).await,
-        Command::Export(args) => jobs::export::export(client, &args, output).await,
+        Command::Jobs(args) => jobs::list(client, args, output).await,
+        Command::Export(args) => jobs::export::export(client, *args, output).await,
         Command::Job(command) => jobs::job_command::job(client, command, output).await,
         Command::Show(args) => work::show(client, &args.job, output).await,
         Command::Wait(args) => work::wait(client, &args, output).await,

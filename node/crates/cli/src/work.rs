@@ -14,9 +14,10 @@ use super::args::{Cli, ListFilter, LogsArgs, WaitArgs};
 use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::jobs::find_job::find_work;
+use super::jobs::find_job::{find_work, own_user};
 use super::jobs::follow;
-use super::output::{Printer, say};
+use super::output::{Printer, say, screen};
+use super::project::{self, ALL_SOURCES, Source};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -127,12 +128,31 @@ pub(super) async fn logs(mut client: Client, args: LogsArgs, output: Printer) ->
 }
 
 impl ListFilter {
-    /// The query of a list. It fails for an unknown project, because an empty list would hide a typing error.
-    pub(super) async fn query(&self, client: &mut Client, more: &[(&str, String)]) -> Result<String, CliError> {
-        let [project, user] = [&self.project, &self.user].map(|given| given.clone().unwrap_or_default());
-        if !project.is_empty() {
-            client.get::<Value>(&format!("/jobs?limit=1&project={}", segment(&project))).await?;
+    /// Adds the user and the project that `--mine` or `fnode.toml` mean.
+    pub(crate) async fn completed(&self, client: &mut Client) -> Result<Self, CliError> {
+        let mut filter = self.clone();
+        if self.mine {
+            filter.user = Some(own_user(client).await?);
         }
-        Ok(super::client::query(&[&[("project", project), ("user", user)], more].concat()))
+        if self.project.is_some() || self.all_projects {
+            return Ok(filter);
+        }
+        if self.mine || project::here(None, Source::File..=Source::File)?.is_some() {
+            filter.project = project::here(None, ALL_SOURCES)?;
+        }
+        if let Some(project) = filter.project.as_ref().filter(|_| screen::width().is_some()) {
+            say(&format!("fnode: this is project {project}; --all-projects shows the others, too"));
+        }
+        Ok(filter)
+    }
+
+    /// The query of a list. It fails for an unknown `--project`, because an empty list would hide a typing error.
+    pub(super) async fn query(&self, client: &mut Client, more: &[(&str, String)]) -> Result<String, CliError> {
+        if let Some(project) = self.project.as_ref().filter(|project| !project.is_empty()) {
+            client.get::<Value>(&format!("/jobs?limit=1&project={}", segment(project))).await?;
+        }
+        let Self { project, user, .. } = self.completed(client).await?;
+        let own = [("project", project.unwrap_or_default()), ("user", user.unwrap_or_default())];
+        Ok(super::client::query(&[&own, more].concat()))
     }
 }

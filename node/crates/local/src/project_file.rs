@@ -1,4 +1,4 @@
-//! `fnode.toml`, in which a project sets defaults for everybody who submits it.
+//! `fnode.toml`, in which a project gives its name, and sets defaults for everybody who submits it.
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ const NAME: &str = "fnode.toml";
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProjectFile {
+    pub project: Option<String>,
     pub cache: bool,
 }
 
@@ -25,6 +26,11 @@ pub fn read(dir: &Path) -> Result<ProjectFile, String> {
     let bytes =
         std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}; make it readable", path.display()))?;
     let text = proto::text::decode(&bytes).map_err(|error| error.to_string());
-    text.and_then(|text| toml::from_str(&text).map_err(|error| error.message().replace('\n', ", ")))
-        .map_err(|cause| format!("{}: {cause}; write cache = true or cache = false", path.display()))
+    let refuse =
+        |cause| format!("{}: {cause}; write cache = true, cache = false or project = \"NAME\"", path.display());
+    let file: ProjectFile = text
+        .and_then(|text| toml::from_str(&text).map_err(|error| error.message().replace('\n', ", ")))
+        .map_err(refuse)?;
+    file.project.as_deref().map(api::submit::check_project).transpose().map_err(|error| refuse(error.message))?;
+    Ok(file)
 }

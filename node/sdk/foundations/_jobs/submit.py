@@ -49,7 +49,7 @@ def submit(
     :param job_directory: path of the directory. The default is the working directory.
     :param job_dir: an older name of `job_directory`.
     :param project_name: name of the project. In a submitted job or a workspace, the default is its project. Elsewhere,
-        it is the setting ``default_project``, or the name of the directory.
+        it comes from ``fnode.toml``, the setting ``default_project``, or the name of the directory.
     :param entrypoint: program that runs `command`. The default is Python.
     :param params: parameters of the job. They are written to ``foundations_job_parameters.json`` in the directory.
     :param ram: required memory in gigabytes (10**9 bytes).

@@ -16,8 +16,8 @@ import sys
 import time
 from typing import Any, Mapping, NoReturn, Sequence
 
-from .. import __version__, _client, _home, _system
-from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError, RefusedError, brief
+from .. import __version__, _client, _home, _project, _system
+from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError, NotFoundError, RefusedError, brief
 from .._jobs.deployment import _LogReader, _retry
 from .._jobs.metric_values import statistics
 from . import download, login, run, screen, sessions, submit, text, tracking, transport, waiting
@@ -124,6 +124,8 @@ def _parser() -> argparse.ArgumentParser:
         )
         one.add_argument("--sort", default="", metavar="KEY", help="Column to sort by, such as min:loss")
         one.add_argument("--all", "-a", action="store_true", help="Include archived jobs")
+        one.add_argument("--all-projects", action="store_true", help="Jobs of all projects, even if fnode.toml names one")
+        one.add_argument("--mine", action="store_true", help="Only your own jobs, in the project of the current directory")
         one.add_argument("--params", action="store_true", help="Show the parameters")
         one.add_argument("--metrics", action="store_true", help="Show the last values of the metrics")
         one.add_argument("--limit", "-n", type=_count, default=50, metavar="N", help="Number of jobs [default: 50]")
@@ -296,10 +298,15 @@ def _secrets(options: argparse.Namespace) -> None:
     _print(options.json, found, "\n".join(found["names"]))
 
 
+def _project_here() -> str:
+    submission = submit.Submission(transport.shared(), {"arguments": ["--", "true"]}, _say, os.getcwd())
+    return str(submission.plan["request"]["project"])
+
+
 def _newest() -> str:
     """The user's newest job in the project of this directory, or of one above it."""
     user = _connect().request("GET", "/whoami")["user"]["name"]
-    default = submit.Submission(transport.shared(), {"arguments": ["--", "true"]}, _say, os.getcwd()).plan["request"]["project"]
+    default = _project_here()
     for project in filter(None, [default, *reversed(os.getcwd().split(os.sep)[:-1])]):
         with contextlib.suppress(RefusedError):
             for job in _connect().request("GET", "/jobs?" + _client.query(dict(project=project, user=user, limit="1")))["jobs"]:
@@ -399,6 +406,10 @@ def _jobs(options: argparse.Namespace) -> None:
     for message in tracking.send_leftovers(transport.shared()):
         _say(message)
     filters = {name: getattr(options, name) for name in ("project", "state", "node", "name", "user", "sort")}
+    if options.mine:
+        filters["user"] = client.request("GET", "/whoami")["user"]["name"]
+    if not (options.project or options.all_projects or options.array):
+        filters["project"] = _project_here() if options.mine else _project.of_list(None)
     filters.update(filter=options.where, within_s=str(options.age or ""), all="true" * options.all)
     options.params = options.params or "param:" in options.sort + options.where
     # Only the record has the parameters of the submission.
@@ -408,7 +419,13 @@ def _jobs(options: argparse.Namespace) -> None:
     after = ""
     while len(jobs) < options.limit and (after or not jobs):
         limit = str(min(options.limit - len(jobs), _client.PAGE_SIZE))
-        page = client.request("GET", f"{path}?{_client.query(dict(filters, limit=limit, after=after))}")
+        try:
+            page = client.request("GET", f"{path}?{_client.query(dict(filters, limit=limit, after=after))}")
+        except NotFoundError:
+            if options.project or options.node or options.array:
+                raise
+            # The project of this directory has no work yet.
+            break
         jobs, after = jobs + page["jobs"], page.get("next", "")
         if not after:
             break

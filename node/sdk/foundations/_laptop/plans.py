@@ -11,7 +11,7 @@ import json
 import os
 from typing import Any, Callable
 
-from .. import _client, _config
+from .. import _client, _config, _project
 from .._errors import ConfigurationError, SubmissionError
 from . import text
 from .transport import HttpsTransport
@@ -40,6 +40,8 @@ class Copies:
         if not name or text.printable(name) != name:
             name = "default"
         self.places["job/" + name] = directory
+        if file := _project.find_file(directory):
+            self.files[f"job/{name}/{_project.FILE_NAME}"] = text.read(file)
         return "job/" + name
 
 

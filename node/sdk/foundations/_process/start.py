@@ -78,7 +78,7 @@ def _start_job(program: Program) -> None:
 
 
 def _request(program: Program, directory: str) -> Dict[str, Any]:
-    from .. import _config
+    from .. import _config, _project
 
     project = (
         # Known only if this process has had a job before.
@@ -86,6 +86,7 @@ def _request(program: Program, directory: str) -> Dict[str, Any]:
         or program.project_name()
         or os.environ.get("FOUNDATIONS_PROJECT_NAME")
         or os.environ.get("PROJECT_NAME")
+        or _project.declared()
         or _config.default_project()
         or os.path.basename(directory)
         or "default"

@@ -12,7 +12,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any, Dict, Iterable, List, Mapping, Optional, Tuple, Union
 
-from .. import _client, _context, _program
+from .. import _client, _context, _program, _project
 from .._cache.tracing import untraced, versions
 from .._cache.tracing.pause import pause_tracing
 from .._cache.tracing.trace import recording_traces
@@ -105,8 +105,8 @@ class Assets:
 
         :param aliases: names such as ``champion`` that then point to the version.
         :param metadata: JSON values that describe the version.
-        :param project: the project of the name. The default is that of the job. A name of another project is refused,
-            unless this is left out and the job's project is open.
+        :param project: the project of the name. The default is that of the job, or of ``fnode.toml``. A name of another
+            project is refused, unless this is left out and the job's project is open.
         :param share: lets all users of an open project read a gated or private repository of the Hub.
         :raises CommandError: the source cannot be read, or the node refused the version.
         """
@@ -164,11 +164,12 @@ class Assets:
     def list(self, project: Optional[str] = None, search: str = "", user: Optional[str] = None) -> List[Asset]:
         """All names, sorted.
 
+        :param project: the default is the project that ``fnode.toml`` names. Without that, or with ``""``, all projects count.
         :param search: only those with this text in their name, description or tags.
         """
         found: List[Asset] = []
         while True:
-            filters = {"project": project or "", "search": search, "after": found[-1].name if found else ""}
+            filters = {"project": _project.of_list(project), "search": search, "after": found[-1].name if found else ""}
             query = _client.query(dict(filters, user=user or "", limit=str(_client.PAGE_SIZE)))
             page = _client.default().request("GET", "/{}s?{}".format(self._kind, query))["assets"]
             found.extend(_asset(asset) for asset in page)

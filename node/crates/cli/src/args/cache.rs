@@ -60,12 +60,8 @@ pub(crate) struct CacheListArgs {
     /// Only results of this function, written as package.module.name
     #[arg(long, value_name = "NAME")]
     pub(crate) function: Option<String>,
-    /// Only results that were computed for this project
-    #[arg(long, value_name = "PROJECT", value_parser = values::project)]
-    pub(crate) project: Option<String>,
-    /// Only results that were computed for this user
-    #[arg(long, value_name = "USER")]
-    pub(crate) user: Option<String>,
+    #[command(flatten)]
+    pub(crate) of: super::ListFilter,
     /// Maximum number of results
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) limit: u32,

@@ -23,7 +23,7 @@ pub(crate) enum ImageCommand {
         /// Read the image from a file that docker save has written. This needs no engine
         #[arg(long, value_name = "PATH")]
         file: Option<PathBuf>,
-        /// Project whose admins may remove the image. All projects can use it [default: the job's project, or default]
+        /// Project whose admins may remove the image. All projects can use it [default: from the job or fnode.toml, else default]
         #[arg(long, value_name = "NAME", value_parser = values::project)]
         project: Option<String>,
     },

@@ -139,7 +139,7 @@ pub(crate) struct AddArgs {
     /// Alias that then points to this version; repeatable
     #[arg(long = "alias", value_name = "ALIAS", value_parser = alias)]
     pub(crate) aliases: Vec<String>,
-    /// Project of the name. A name of another project is refused [default: the job's project, or default]
+    /// Project of the name. A name of another project is refused [default: from the job or fnode.toml, else default]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     /// Let all users of an open project read a gated or private repository of the Hub

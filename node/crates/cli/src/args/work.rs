@@ -2,14 +2,20 @@
 
 use super::{Command, JobCommand, PipelineCommand, SweepCommand};
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ListFilter {
-    /// Only those of this project
+    /// Only those of this project [default: the one that fnode.toml names, or all]
     #[arg(long, value_name = "NAME")]
     pub(crate) project: Option<String>,
+    /// Those of all projects, even if fnode.toml names one
+    #[arg(long, conflicts_with = "project")]
+    pub(crate) all_projects: bool,
     /// Only those of this user
     #[arg(long, value_name = "USER")]
     pub(crate) user: Option<String>,
+    /// Only your own, in the project of the current directory
+    #[arg(long, conflicts_with = "user")]
+    pub(crate) mine: bool,
 }
 
 /// Lets `delete` and `remove` stand for each other, in all subcommands.

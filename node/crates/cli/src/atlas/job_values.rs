@@ -13,7 +13,7 @@ const GIGABYTES_MAX: f64 = (1 << 20) as f64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct JobValues {
-    /// Name of the project [default: from job.config.yaml, the setting default_project, or the name of the directory]
+    /// Name of the project [default: from job.config.yaml, fnode.toml, default_project, or the name of the directory]
     #[arg(long, alias = "project_name", value_name = "NAME")]
     pub(crate) project_name: Option<String>,
     /// Number of GPUs. Jobs do not share a GPU [default: from job.config.yaml, or 0]

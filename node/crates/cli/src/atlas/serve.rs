@@ -18,6 +18,7 @@ use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::find_job::find_job;
+use crate::project::{self, ALL_SOURCES, Source};
 use crate::schedule;
 use crate::service::describe::curl_line;
 use crate::service::wait::{Waited, wait_for_revision};
@@ -39,7 +40,7 @@ pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Co
                 found => found?,
             };
             let revision = RevisionRequest { from_job, ..RevisionRequest::default() };
-            let project = project_name.or_else(crate::project_of_job).unwrap_or_default();
+            let project = project::here(project_name.as_deref(), Source::Job..=Source::File)?.unwrap_or_default();
             start(&mut client, &StartServiceRequest { project, revision, ..Default::default() }, console).await
         }
         ServeCommand::Stop { model_name } => {
@@ -218,9 +219,10 @@ impl Monitor {
         console: Console,
     ) -> Result<Self, AtlasError> {
         let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
-        let project =
-            crate::project_or_default(args.project_name.as_deref().or(config.values.project_name.as_deref()))?;
-        let project = project.unwrap_or_else(|| requests::project_of(&args.directory));
+        let project = match args.project_name.as_ref().or(config.values.project_name.as_ref()) {
+            Some(given) => given.clone(),
+            None => project::find(&args.directory, ALL_SOURCES)?.unwrap_or_default(),
+        };
         let model = match &args.model_name {
             Some(model) => {
                 let (name, exists) = service_name(client, &project, model).await?;

@@ -19,6 +19,7 @@ use crate::args::SubmitArgs;
 use crate::client::Client;
 use crate::error::{CliError, plain};
 use crate::options::{of_values, of_words};
+use crate::project::{self, Source};
 use crate::submit::{Submitted, prepare_job, submit_job};
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
@@ -241,15 +242,13 @@ impl Submission {
         let values = self.values.or(config.values.clone()).or(self.process_values);
         let is_stages = matches!(self.task, AtlasTask::Stages { .. });
         // A script that a user has started is a job, too. As in Foundations, it submits to the directory's project.
-        let of_job = crate::project_of_job().filter(|_| std::env::var_os("FNODE_ATTEMPT").is_some());
-        let project = match values.project_name.or(of_job) {
+        let first = if std::env::var_os("FNODE_ATTEMPT").is_some() { Source::Job } else { Source::File };
+        let last = if is_stages { Source::Setting } else { Source::Directory };
+        let project = match values.project_name {
             Some(project) => Some(project),
-            None => ConfigDirs::of_process().default_project()?,
+            None => project::find(&directory, first..=last).map_err(|error| ConfigError(error.to_string()))?,
         };
-        let project = project.unwrap_or_else(|| match directory.file_name() {
-            Some(name) if !is_stages => name.to_string_lossy().into_owned(),
-            _ => STAGES_PROJECT.to_owned(),
-        });
+        let project = project.unwrap_or_else(|| STAGES_PROJECT.to_owned());
         // Stages have their own parameters.
         let params =
             if is_stages { None } else { self.params.or_else(|| config.params.as_ref().map(AtlasParams::from)) };

@@ -28,7 +28,8 @@ pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Pri
             let stats: CacheStats = client.get("/cache/stats").await?;
             output.print(&stats, stats_text)?;
         }
-        CacheCommand::List(args) => {
+        CacheCommand::List(mut args) => {
+            args.of = args.of.completed(&mut client).await?;
             let entries: CacheEntries = client.get(&list_path(&args)).await?;
             output.print(&entries, |entries| list_text(&entries.entries))?;
         }
@@ -83,7 +84,7 @@ fn purge_request(args: CachePurgeArgs) -> CachePurgeRequest {
 
 fn list_path(args: &CacheListArgs) -> String {
     let mut path = format!("/cache/entries?limit={}", args.limit);
-    for (name, value) in [("function", &args.function), ("project", &args.project), ("user", &args.user)] {
+    for (name, value) in [("function", &args.function), ("project", &args.of.project), ("user", &args.of.user)] {
         if let Some(value) = value {
             path.push_str(&format!("&{name}={}", segment(value)));
         }

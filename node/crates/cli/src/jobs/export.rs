@@ -28,7 +28,9 @@ const PAGE: u32 = 200;
 /// Number of points per request. This is the maximum.
 const POINTS: u32 = 5_000;
 
-pub(crate) async fn export(mut client: Client, args: &ExportArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn export(mut client: Client, mut args: ExportArgs, output: Printer) -> Result<Exit, CliError> {
+    args.filter.of = args.filter.of.completed(&mut client).await?;
+    let args = &args;
     let mut target = ExportTarget::open(&args.out)?;
     let out = target.writer()?;
     let (rows, missed) =

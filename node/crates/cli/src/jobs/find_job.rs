@@ -10,6 +10,7 @@ use api::people::Identity;
 
 use crate::client::{Client, query, segment};
 use crate::error::CliError;
+use crate::project::{self, Source};
 use crate::submit::directories;
 
 /// Number of remembered submissions that are tried, because some may have been refused.
@@ -33,17 +34,22 @@ pub(crate) async fn find_job(client: &mut Client, given: &str) -> Result<String,
     Ok(find_work(client, given, "kind=job").await?.id)
 }
 
+/// The user whose name the work of this command gets.
+pub(crate) async fn own_user(client: &mut Client) -> Result<String, CliError> {
+    match crate::named_user() {
+        named if named.is_empty() => Ok(client.get::<Identity>("/whoami").await?.user.name),
+        named => Ok(named),
+    }
+}
+
 /// The caller's newest job in the project of this directory. A job from a subdirectory has the project of one above it.
 async fn newest(client: &mut Client) -> Result<String, CliError> {
-    let user = match crate::named_user() {
-        named if named.is_empty() => client.get::<Identity>("/whoami").await?.user.name,
-        named => named,
-    };
+    let user = own_user(client).await?;
     let here = std::env::current_dir().unwrap_or_default();
     let of_directory = |dir: &Path| {
         Some((dir.file_name()?.to_str()?.to_owned(), format!("--chdir={}", here.strip_prefix(dir).ok()?.display())))
     };
-    let projects: Vec<(String, String)> = match crate::project_or_default(None)? {
+    let projects: Vec<(String, String)> = match project::find(&here, Source::Job..=Source::Setting)? {
         Some(project) => vec![(project, String::new())],
         None => here.ancestors().filter_map(of_directory).collect(),
     };

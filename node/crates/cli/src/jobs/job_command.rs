@@ -12,7 +12,7 @@ use crate::{jobs, levers};
 
 pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
-        JobCommand::List(args) => jobs::list(client, &args, output).await,
+        JobCommand::List(args) => jobs::list(client, args, output).await,
         JobCommand::Show(args) => jobs::show(client, &args, output).await,
         JobCommand::Graph(args) => graph::graph(client, &args, output).await,
         JobCommand::Compare(args) => compare::compare(client, &args, output).await,

@@ -30,6 +30,7 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{ColumnRank, Printer, clean, fields, print_done, ranked_table, say, screen, table};
 use crate::output::time::{ago, counted, date, length, now_unix_ms};
+use api::error::ErrorCode;
 use api::explain::JobExplanation;
 pub(crate) use api::job::columns;
 use api::job::{
@@ -46,7 +47,13 @@ const COMMAND_MAX: usize = 40;
 /// Maximum number of characters of a variable, label or tag in `job show`. `--json` has all of them.
 const VALUE_MAX: usize = 200;
 
-pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn list(mut client: Client, mut args: ListArgs, output: Printer) -> Result<Exit, CliError> {
+    let names_nothing = args.filter.of.project.is_none() && args.filter.node.is_none();
+    let is_whole_list = args.array.is_none() && args.parent.is_none();
+    if is_whole_list {
+        args.filter.of = args.filter.of.completed(&mut client).await?;
+    }
+    let args = &args;
     let mut all = JobPage::default();
     let wanted = args.limit as usize;
     let has_params = shows_params(args) && !output.is_json();
@@ -61,7 +68,11 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
         let left = u32::try_from(wanted - all.jobs.len()).unwrap_or(PAGE).min(PAGE);
         // Only the record has the parameters of the submission.
         let path = page_path(args, above, left, &all.next) + if has_params { "&record=1" } else { "" };
-        let mut page: JobPage = client.get(&path).await?;
+        let mut page: JobPage = match client.get(&path).await {
+            // The project of this directory has no work yet.
+            Err(error) if is_whole_list && names_nothing && error.has_code(ErrorCode::NotFound) => JobPage::default(),
+            page => page?,
+        };
         if has_params {
             page.jobs.iter_mut().for_each(track::add_given_params);
         }
@@ -188,18 +199,28 @@ fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
     if !params && !metrics && columns.is_empty() {
         return lines_table(jobs, output);
     }
+    let has_projects = jobs.iter().any(|job| job.project != jobs[0].project);
+    let has_users = jobs.iter().any(|job| job.user != jobs[0].user);
     let rows = jobs.iter().zip(shown_ids(jobs)).enumerate().map(|(at, (job, id))| {
-        let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
-        first.into_iter().chain(columns.iter().map(|(_, cells)| Cell::new(&cells[at]))).collect::<Vec<_>>()
+        let mut row = vec![Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
+        row.extend(has_users.then(|| Cell::new(&job.user)));
+        row.extend(columns.iter().map(|(_, cells)| Cell::new(&cells[at])));
+        row
     });
     let names: Vec<&str> = columns.iter().map(|(title, _)| title.as_str()).collect();
     let all_completed = jobs.iter().all(|job| job.state == JobStatus::Completed);
     let state = if all_completed { ColumnRank::Minor(0) } else { ColumnRank::Usual(1) };
-    let mut ranks = vec![ColumnRank::Vital, ColumnRank::Minor(usize::MAX), ColumnRank::Usual(0), state];
+    let project = if has_projects { ColumnRank::Vital } else { ColumnRank::Minor(usize::MAX) };
+    let mut ranks = vec![ColumnRank::Vital, project, ColumnRank::Usual(0), state];
+    ranks.extend(has_users.then_some(ColumnRank::Vital));
     if screen::width().is_some() {
         ranks.extend(track::ranks(jobs, &names[..param_count], &columns[param_count..], &query));
     }
-    let titles = ["job", "project", "name", "state"].iter().chain(&names).map(|name| clean(name, &[]).to_uppercase());
+    let titles = ["job", "project", "name", "state"]
+        .iter()
+        .chain(has_users.then_some(&"user"))
+        .chain(&names)
+        .map(|name| clean(name, &[]).to_uppercase());
     ranked_table(&titles.collect::<Vec<_>>(), &ranks, rows)
 }
 

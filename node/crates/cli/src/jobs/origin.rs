@@ -17,8 +17,7 @@ const MAYBE_COPIED: &str = " (it was submitted with this content, and may have o
 
 pub(super) async fn origin(mut client: Client, file: &Path, output: Printer) -> Result<Exit, CliError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let here = || Some(std::env::current_dir().ok()?.file_name()?.to_str()?.to_owned());
-    let project = crate::project_or_default(None)?.or_else(here).unwrap_or_default();
+    let project = crate::project::here(None, crate::project::ALL_SOURCES)?.unwrap_or_default();
     let job = super::merge::fetched_from(file).unwrap_or_default();
     let route = format!("/origins/{}{}", hash(file)?, query(&[("name", name), ("job", job), ("project", project)]));
     let mut chain: OriginChain = client.get(&route).await?;

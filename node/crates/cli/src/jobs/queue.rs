@@ -18,10 +18,11 @@ use crate::output::{ColumnRank, Printer, ranked_table, screen};
 const NODES_MAX: usize = 3;
 
 pub(crate) async fn queue(mut client: Client, args: QueueArgs, output: Printer) -> Result<Exit, CliError> {
-    let is_filtered = args.of.user.is_some() || args.of.project.is_some();
+    let of = args.of.completed(&mut client).await?;
+    let is_filtered = of.user.is_some() || of.project.is_some();
     let pairs = [
-        ("user", args.of.user.unwrap_or_default()),
-        ("project", args.of.project.unwrap_or_default()),
+        ("user", of.user.unwrap_or_default()),
+        ("project", of.project.unwrap_or_default()),
         ("limit", args.limit.to_string()),
     ];
     let report: QueueReport = client.get(&format!("/queue{}", query(&pairs))).await?;
@@ -33,7 +34,7 @@ fn text(report: &QueueReport, limit: usize, is_filtered: bool) -> String {
     parts.extend((!report.running.is_empty()).then(|| running_table(report, limit)));
     parts.extend((!report.waiting.is_empty()).then(|| waiting_table(report)));
     if is_filtered && parts.len() == 1 {
-        parts.push("no running or waiting job matches; leave out --user and --project to see all".to_owned());
+        parts.push("no running or waiting job matches; fnode queue --all-projects shows all".to_owned());
     }
     parts.join("\n\n")
 }

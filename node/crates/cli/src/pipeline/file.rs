@@ -153,10 +153,9 @@ fn names(content: &Map, choices: &Choices<'_>, path: &Path, dir: &Path) -> Resul
         (None, Some(entry)) => values::project(&text(entry)?).map_err(|why| Mistake::new(entry, &why)),
         (None, None) => Ok(default.unwrap_or_default().to_string_lossy().into_owned()),
     };
-    let default = crate::project_or_default(choices.project);
-    let default = default.map_err(|error| Mistake::anywhere(&error.to_string()))?.map(std::ffi::OsString::from);
-    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-    let project = pick(choices.project, "project", default.as_deref().or(dir.file_name()))?;
+    let default = crate::project::find(dir, crate::project::ALL_SOURCES);
+    let default = default.map_err(|error| Mistake::anywhere(&error.to_string()))?;
+    let project = pick(choices.project, "project", default.as_deref().map(std::ffi::OsStr::new))?;
     Ok((pick(choices.name, "name", path.file_stem())?, project))
 }
 

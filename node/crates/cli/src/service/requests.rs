@@ -10,7 +10,7 @@ use crate::jobs::find_job::find_job;
 use crate::output::say;
 use crate::submit::files;
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
-use api::submit::{Packages, SubmitRequest, check_project};
+use api::submit::{Packages, SubmitRequest};
 
 const MANIFEST: &str = "foundations_package_manifest.yaml";
 
@@ -75,13 +75,6 @@ async fn revision(
         start_timeout_s: options.start_timeout.map(seconds),
         based_on: None,
     })
-}
-
-/// The name of a directory. Empty if no project can have that name.
-pub(crate) fn project_of(dir: &Path) -> String {
-    let full = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
-    let name = full.file_name().and_then(|name| name.to_str()).filter(|name| check_project(name).is_ok());
-    name.unwrap_or_default().to_owned()
 }
 
 /// Whether MLflow or `save_pretrained` has written the directory.

@@ -35,7 +35,7 @@ use crate::jobs::follow::LogStart;
 use crate::output::time::{counted, now_unix_ms};
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
-use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse, check_project};
+use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse};
 use bundle::Sent;
 
 /// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
@@ -277,22 +277,17 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     Ok(request)
 }
 
-/// The project from `--project`, or the default one, or else the name of the directory.
+/// The project from `--project`, or else that of the directory.
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
-    if let Some(project) = super::project_or_default(args.options.value("project"))? {
-        return Ok(project);
+    if let Some(given) = args.options.value("project") {
+        return Ok(given.to_owned());
     }
     args.files().map(check_directory).transpose()?;
     let dir = args.files().unwrap_or(Path::new("."));
-    let full = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
-    let name = full.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-    match check_project(&name) {
-        Ok(()) => Ok(name),
-        Err(_) => {
-            let what = format!("the name of {} cannot be used for a project", full.display());
-            Err(CliError::usage(what, "choose a name with --project NAME"))
-        }
-    }
+    crate::project::find(dir, crate::project::ALL_SOURCES)?.ok_or_else(|| {
+        let what = format!("the name of {} cannot be used for a project", dir.display());
+        CliError::usage(what, "choose a name with --project NAME")
+    })
 }
 
 /// Checks the directory first, because everything else depends on it.

@@ -15,6 +15,7 @@ use crate::error::CliError;
 use crate::jobs::find_job::find_job;
 use crate::named_user;
 use crate::output::{Printer, fields};
+use crate::project::{self, Source};
 use crate::submit::bundle;
 use crate::submit::bundle::bar;
 use api::blob::BundleResponse;
@@ -38,6 +39,9 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     let source = if is_unnamed { Some(name.clone()) } else { source };
     let (source, pattern, is_quiet) = (source.unwrap_or_default(), pattern.unwrap_or_default(), output.is_json());
     let of_name = route(kind, &name);
+    // The node gives the files of a job to the project of that job, which may be closed.
+    let is_of_job = from_job.is_some() || !calling_job().is_empty() || is_mlflow_reference(&source);
+    let project = if is_of_job { project } else { project::here(project.as_deref(), Source::File..=Source::File)? };
     let mut request = AddVersionRequest {
         job: calling_job(),
         user: named_user(),

@@ -13,6 +13,8 @@ use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInf
 
 /// Number of versions and of jobs in the text. `--json` has more.
 const SHOWN: usize = 20;
+/// A list with several projects has them after the owner.
+const PROJECT_COLUMN: usize = 5;
 
 fn cells<const N: usize>(texts: [String; N]) -> Vec<Cell> {
     texts.into_iter().map(Cell::new).collect()
@@ -44,9 +46,10 @@ pub(super) fn list_text(kind: AssetKind, assets: &[AssetInfo]) -> String {
     if assets.is_empty() {
         return format!("no {}; add one with: fnode {kind} add NAME PATH", kind.plural());
     }
+    let has_projects = assets.iter().any(|asset| asset.project != assets[0].project);
     let row = |asset: &AssetInfo| {
         let aliases: Vec<String> = asset.aliases.iter().map(|(alias, label)| format!("{alias}={label}")).collect();
-        cells([
+        let mut row = cells([
             asset.name.clone(),
             asset.latest.label.clone(),
             size_text(&asset.latest),
@@ -54,9 +57,17 @@ pub(super) fn list_text(kind: AssetKind, assets: &[AssetInfo]) -> String {
             asset.owner.clone(),
             aliases.join(" "),
             asset.description.lines().next().unwrap_or_default().chars().take(50).collect(),
-        ])
+        ]);
+        if has_projects {
+            row.insert(PROJECT_COLUMN, Cell::new(&asset.project));
+        }
+        row
     };
-    let rows = table(&["name", "latest", "size", "added", "owner", "aliases", "description"], assets.iter().map(row));
+    let mut titles = vec!["name", "latest", "size", "added", "owner", "aliases", "description"];
+    if has_projects {
+        titles.insert(PROJECT_COLUMN, "project");
+    }
+    let rows = table(&titles, assets.iter().map(row));
     crate::output::with_notes(rows, assets.iter().map(|it| (&it.name, &it.conflict)))
 }
 

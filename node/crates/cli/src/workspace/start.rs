@@ -11,10 +11,10 @@ use crate::args::WorkspaceStartArgs;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::named_user;
 use crate::output::{Printer, say};
-use crate::service::requests::project_of;
+use crate::project::{self, ALL_SOURCES, Source};
 use crate::submit::{bundle, files};
-use crate::{named_user, project_or_default};
 
 #[derive(Serialize)]
 struct Started {
@@ -87,7 +87,10 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
 }
 
 fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {
-    let project = project_or_default(None)?.or_else(|| args.dir.as_deref().map(project_of)).filter(|it| !it.is_empty());
+    let project = match &args.dir {
+        Some(dir) => project::find(dir, ALL_SOURCES)?,
+        None => project::here(None, Source::Job..=Source::Setting)?,
+    };
     let mut job =
         SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
     if args.dir.is_some() {
