@@ -91,12 +91,20 @@ def _store(kind: str, value: Any, metadata: dict[str, Any]) -> None:
 
 
 def _name(kind: str) -> str:
-    """The cluster has each name only once, so the name contains the project."""
-    project = _context.project_name() or "default"
-    word = re.sub("[^a-z0-9]+", "-", project.lower()).strip("-")[:64]
-    if word != project:
-        word = "{}-{}".format(word or "project", hashlib.sha256(project.encode()).hexdigest()[:6])
-    return "{}.package-{}".format(word, kind)
+    """The cluster has each name only once, so the name contains the project. All but its first user add their own name."""
+    name = "{}.package-{}".format(_word(_context.project_name() or "default", "project", 64), kind)
+    user = _context.user_name()
+    try:
+        owner = _client.default().request("GET", "/models/" + _client.segment(name))["asset"]["owner"]
+    except NotFoundError:
+        return name
+    return name if owner == user else "{}-{}".format(name, _word(user, "user", 24))
+
+
+def _word(text: str, fallback: str, length: int) -> str:
+    """A part of a name. Different texts get different ones."""
+    word = re.sub("[^a-z0-9]+", "-", text.lower()).strip("-")[:length]
+    return word if word == text else "{}-{}".format(word or fallback, hashlib.sha256(text.encode()).hexdigest()[:6])
 
 
 def _add_to_job(kind: str, reference: str) -> None:

@@ -41,7 +41,8 @@ pub async fn submitted_job(
 pub async fn has_moved(node: &NodeHandle, stored: &StoredService) -> Result<bool, ApiError> {
     let Some(newest) = stored.revisions.values().next_back() else { return Ok(false) };
     let references: Vec<String> = newest.models.iter().map(|model| model.reference.clone()).collect();
-    let resolved = services::revision::resolve_models(node, &references).await?;
+    let kept = proto::version::inputs(&newest.spec);
+    let resolved = services::revision::resolve_models(node, &references, &stored.service.user, &kept).await?;
     Ok(resolved.iter().zip(&newest.models).any(|(now, then)| now.input.manifest != then.manifest))
 }
 

@@ -18,6 +18,7 @@ use proto::service::{
     REVISIONS, REVISIONS_MAX, Revision, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES,
     main_revision, revision_document,
 };
+use proto::version::AssetKind;
 use proto::version::{from_text, pin_changes};
 use proto::{GroupId, JobId};
 use serving::StoredService;
@@ -57,7 +58,7 @@ pub(crate) async fn start(
         return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
     }
     node.replication().catch_up().await?;
-    let draft = RevisionDraft::new(node, Some(&caller), &service.user, request.revision, None).await?;
+    let draft = RevisionDraft::new(node, Some(&caller), &service.user, request.revision, None, &[]).await?;
     let project = [&request.project, &draft.project, &job.project].into_iter().find(|project| !project.is_empty());
     project.map_or("default", String::as_str).clone_into(&mut service.project);
     check_project(&service.project)?;
@@ -153,8 +154,10 @@ pub(crate) async fn add_revision(
         Some(caller) => submission::work::user_for(caller, &before.service.user).await?,
         None => before.service.user.clone(),
     };
-    let draft =
-        RevisionDraft::new(node, caller, &user, inherit(old, request.revision, &request.options)?, base).await?;
+    let mut kept = base.map(|base| proto::version::inputs(&base.spec)).unwrap_or_default();
+    kept.retain(|input| !names_again(&request, input.kind));
+    let revision = inherit(old, request.revision, &request.options)?;
+    let draft = RevisionDraft::new(node, caller, &user, revision, base, &kept).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);
@@ -175,6 +178,14 @@ pub(crate) async fn add_revision(
     set_traffic(node, &mut stored, traffic, request.shadow.then_some(number))?;
     save(node, &stored, Some(number)).await?;
     Ok(stored)
+}
+
+/// Whether an update replaces the models or the datasets of its service.
+fn names_again(request: &UpdateServiceRequest, kind: AssetKind) -> bool {
+    let RevisionRequest { models, job, .. } = &request.revision;
+    (kind == AssetKind::Model && !models.is_empty())
+        || job.iter().flat_map(|job| &job.inputs).any(|input| AssetKind::from(input.kind) == kind)
+        || request.options.iter().any(|word| word.starts_with(&format!("--{kind}=")))
 }
 
 /// The revision from which an update starts. Fails if the update names one that was replaced meanwhile.

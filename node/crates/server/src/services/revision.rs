@@ -4,12 +4,12 @@ use api::error::{ErrorBody, ErrorCode};
 use api::replica::{COMMAND, ReplicaConfig, ReplicaKind, ReplicaLimits};
 use api::service::RevisionRequest;
 use api::submit::SubmitRequest;
-use api::version::{AssetKind, InputRequest};
+use api::version::InputRequest;
 use daemon::{NodeHandle, unix_ms};
 use proto::feature::Feature;
 use proto::job::{EnvironmentRule, EnvironmentSpec};
 use proto::service::{Revision, ServedModel, Service};
-use proto::version::{from_text, to_text};
+use proto::version::{AssetKind, Input, Reference, Selector, Version, from_text, to_text};
 use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
 
 use super::package::{self, PACKAGE_MANIFEST, file_in};
@@ -43,16 +43,21 @@ pub(super) struct RevisionDraft {
 
 impl RevisionDraft {
     /// `request` is complete. `caller` is `None` when an alias has moved: the secrets are then those of `before`.
+    /// `kept` are the models and datasets that the caller has not named again.
     pub(super) async fn new(
         node: &NodeHandle,
         caller: Option<&Caller>,
         user: &str,
         mut request: RevisionRequest,
         before: Option<&Revision>,
+        kept: &[Input],
     ) -> Result<Self, ApiError> {
         check_revision(&request)?;
         request.job.iter_mut().for_each(|job| crate::submission::name_secrets(node, job));
-        let job = request.job.clone().unwrap_or_default();
+        let mut job = request.job.clone().unwrap_or_default();
+        for input in &mut job.inputs {
+            input.reference = without_colleagues(node, input.kind.into(), &input.reference, user, kept).await?;
+        }
         let mut spec = base_spec(node, caller, user, &job).await?;
         let (mut project, mut made_by) = (String::new(), None);
         let mut written = Vec::new();
@@ -60,7 +65,7 @@ impl RevisionDraft {
             let (id, of_job) = take_job(node, &request.from_job, before, &mut spec, &mut written).await?;
             (request.from_job, project, made_by) = (id.to_string(), of_job, Some(id));
         }
-        let models = resolve_models(node, &request.models).await?;
+        let models = resolve_models(node, &request.models, user, kept).await?;
         let kind = kind_and_files(node, &request, &models, &mut spec).await?;
         if request.no_env {
             spec.environment = None;
@@ -264,13 +269,49 @@ async fn store(node: &NodeHandle, files: Manifest) -> Result<proto::job::BundleR
     Ok(bundle_of(node, &id.to_string()).await?.0)
 }
 
-pub(crate) async fn resolve_models(node: &NodeHandle, references: &[String]) -> Result<Vec<ResolvedInput>, ApiError> {
+/// The versions for a service of `user`, which has `kept` some inputs from its last revision.
+pub(crate) async fn resolve_models(
+    node: &NodeHandle,
+    references: &[String],
+    user: &str,
+    kept: &[Input],
+) -> Result<Vec<ResolvedInput>, ApiError> {
     let mut models = Vec::new();
     for reference in references {
-        let request = InputRequest { kind: AssetKind::Model, reference: reference.clone(), ..InputRequest::default() };
+        let reference = without_colleagues(node, AssetKind::Model, reference, user, kept).await?;
+        let request = InputRequest { kind: AssetKind::Model.into(), reference, ..InputRequest::default() };
         models.push(resolve_input(node, &request).await?);
     }
     Ok(models)
+}
+
+/// Every writer of a project can add a version, and a model is code. So for an input that a service has kept, the latest
+/// version is the last one from its user or from the owner of the name, unless the service already has a later one.
+async fn without_colleagues(
+    node: &NodeHandle,
+    kind: AssetKind,
+    reference: &str,
+    user: &str,
+    kept: &[Input],
+) -> Result<String, ApiError> {
+    let Ok(Reference { name, selector: Selector::Latest, .. }) = Reference::parse(kind, reference) else {
+        return Ok(reference.to_owned());
+    };
+    let served: Vec<_> = kept.iter().filter(|it| it.kind == kind && it.name == name).map(|it| it.manifest).collect();
+    node.replication().catch_up().await?;
+    let (versions, wanted) = (node.versions().clone(), name.clone());
+    let history = blocking(move || versions.history(kind, &wanted)).await?;
+    // A model in the registry of MLflow has no history.
+    if served.is_empty() || history.versions().is_empty() {
+        return Ok(reference.to_owned());
+    }
+    let owner = node.versions().asset(kind, &name)?.unwrap_or_default().owner;
+    let counts = |it: &&Version| served.contains(&it.manifest) || it.user == user || it.user == owner;
+    let version = history.versions().iter().rfind(counts).ok_or_else(|| {
+        let message = format!("the {kind} {name} has only versions that other users have added");
+        ErrorBody::new(ErrorCode::Conflict, message, format!("name one of them with --{kind}"))
+    })?;
+    Ok(format!("{name}@{}", version.label))
 }
 
 /// Decides what a replica serves. Without other files, `spec` gets those that its first model needs.

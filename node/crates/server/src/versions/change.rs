@@ -1,4 +1,5 @@
-//! Routes that add, change and remove versions. Only the user of a name and admins may use them.
+//! Routes that add, change and remove versions. Whoever may write to a project may add versions. All else is
+//! for the owner of a name and admins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use proto::version::{
     check_alias, check_name, collection, is_within, metadata_document, to_text,
 };
 use proto::{ContentId, JobId, Manifest, ManifestFile};
+use serde_json::Value;
 
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
@@ -52,7 +54,7 @@ fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     if count <= max { Ok(()) } else { Err(ErrorBody::bad_input(message, "see docs/reference/limits.md").into()) }
 }
 
-/// A name that the caller may change.
+/// A name in a project to which the caller may write.
 struct Editing {
     kind: AssetKind,
     name: String,
@@ -69,9 +71,35 @@ impl Editing {
         let (stored, history) = blocking(read).await?;
         let stored = stored.filter(|_| !history.versions().is_empty());
         if let Some(asset) = &stored {
-            rights::require_owner(&format!("the {kind} {name}"), &asset.owner, &asset.project)?;
+            rights::require(&asset.project, Level::Write)?;
         }
         Ok(Self { kind, name: name.to_owned(), asset: stored.clone().unwrap_or_default(), stored, history })
+    }
+
+    fn require_owner(&self) -> Result<(), ApiError> {
+        rights::require_owner(&format!("the {} {}", self.kind, self.name), &self.asset.owner, &self.asset.project)
+    }
+
+    /// Checks what `user` sets together with a `version`. A colleague may repeat what is set, and describe that version.
+    fn check_notes(&self, user: &str, version: &Version, change: &ChangeAssetRequest) -> Result<(), ApiError> {
+        let Self { asset, history, .. } = self;
+        let moves = |alias: &String| history.aliased(alias).is_none_or(|aliased| aliased.key() != version.key());
+        let metadata = history.metadata(version.manifest);
+        let replaces = |(key, value): (&String, &Value)| metadata.get(key).is_some_and(|old| old != value);
+        let is_shared = history.versions().iter().any(|it| it.manifest == version.manifest && it.user != user);
+        let (what, option) = if change.set_aliases.iter().any(moves) {
+            ("move its aliases", "--alias")
+        } else if change.description.as_ref().is_some_and(|text| *text != asset.description) {
+            ("describe it", "--description")
+        } else if change.tags.as_ref().is_some_and(|tags| *tags != asset.tags) {
+            ("tag it", "--tag")
+        } else if is_shared && change.metadata.iter().any(replaces) {
+            ("change the metadata that these files have", "--metadata")
+        } else {
+            return Ok(());
+        };
+        let hint = format!("only its owner may {what}; add the version without {option}");
+        self.require_owner().map_err(|ApiError(error)| ErrorBody { hint, ..error }.into())
     }
 
     fn written(&self, (name, text): (String, String)) -> Event {
@@ -202,6 +230,9 @@ pub(crate) async fn add(
     let known = of_earlier_try.or(known);
     // A change that is refused must not use up a number.
     editing.events(&version, change.clone())?;
+    if editing.stored.is_some() {
+        editing.check_notes(&version.user, known.as_ref().unwrap_or(&version), &change)?;
+    }
     if known.is_none() {
         check_limit(editing.history.versions().len() + 1, VERSIONS_MAX, "versions for a name")?;
         storage_quota::check_storage(
@@ -224,6 +255,10 @@ pub(crate) async fn add(
     let link = Input::new(kind, &name, &version).link();
     events.extend(job.into_iter().flat_map(|job| lineage_events(job, Relation::Made, &link)));
     write(node, events).await?;
+    let Asset { owner, project, .. } = &editing.asset;
+    if is_new && *owner != version.user {
+        rights::tell_caller(format!("this is now the latest version of {owner}'s {kind} {name}, in project {project}"));
+    }
     let history = Editing::read(node, kind, &name).await?.history;
     drop(turn);
 
@@ -334,8 +369,9 @@ pub(crate) async fn change(
     node.replication().catch_up().await?;
     let _turn = turns::here(kind.plural()).await;
     let version = Found::changeable(node, kind, &reference).await?.version;
-    let events = Editing::read(node, kind, &name).await?.events(&version, request)?;
-    write(node, events).await?;
+    let editing = Editing::read(node, kind, &name).await?;
+    editing.require_owner()?;
+    write(node, editing.events(&version, request)?).await?;
     let Editing { asset, history, .. } = Editing::read(node, kind, &name).await?;
     Ok(Json(asset_info(kind, name, asset, &history)))
 }
@@ -376,6 +412,7 @@ pub(crate) async fn remove(
     let _turn = turns::here(kind.plural()).await;
     let named = Found::changeable(node, kind, &text).await?.version;
     let editing = Editing::read(node, kind, &name).await?;
+    editing.require_owner()?;
     let (history, all) = (&editing.history, editing.history.versions());
     let aliases = history.aliases().keys().filter_map(|alias| Some((alias.as_str(), history.aliased(alias)?.key())));
     let aliases: Vec<(&str, String)> = aliases.collect();

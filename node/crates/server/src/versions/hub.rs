@@ -90,7 +90,9 @@ async fn record(
         Some(same) => copy.is_restricted |= same.is_restricted,
         None => {
             let asset = node.versions().asset(kind, &copy.name)?.unwrap_or_default();
-            rights::require_owner(&format!("the {kind} {}", copy.name), &asset.owner, &asset.project)?;
+            // A colleague may have added this version.
+            let owner = if rights::may_name(&version.user) { &version.user } else { &asset.owner };
+            rights::require_owner(&format!("the {kind} {}", copy.name), owner, &asset.project)?;
         }
     }
     copy.unix_ms = proto::newest::time_after(known.iter().map(|it| it.unix_ms), unix_ms());
