@@ -14,7 +14,7 @@ from datetime import date
 from typing import Any, List, Mapping, Optional, Sequence, Union
 from urllib.parse import unquote, urlsplit
 
-from foundations import __version__, _client, _console, _context, _home
+from foundations import __version__, _client, _console, _context, _home, _project
 from foundations._atomic_file import atomic_file
 from foundations._errors import CommandError, DaemonError
 from foundations._versions.assets import Assets
@@ -36,10 +36,10 @@ _DOWNLOAD_TIMEOUT_S = 60
 class Environment(ExplainsMissing):
     """The files, experiments, jobs and services of a project.
 
-    :param project: the default is ``LAB_PROJECT``, which every job has, and otherwise ``default``.
+    :param project: the default is ``LAB_PROJECT``, which every job has, else the name in ``fnode.toml``, or ``default``.
     :param root_folder: directory for unpacked archives, downloads and experiments. ``temp`` is removed at the end of
         the process. The default is ``DATA_ENVIRONMENT``, or ``environment`` in the working directory. In a
-        submitted job, it is in the temporary directory, so that these files are not outputs.
+        submitted job, it is in the temporary directory, so that these files are not outputs. A workspace saves it.
     :param lab_endpoint: ignored with a warning, because the node of this machine is used. So is `lab_api_token`.
     """
 
@@ -58,8 +58,9 @@ class Environment(ExplainsMissing):
         lab_endpoint: Optional[str] = None,
         lab_api_token: Optional[str] = None,
     ) -> None:
-        self.project = project or os.environ.get("LAB_PROJECT") or _context.project_name() or "default"
-        parent = tempfile.gettempdir() if "FNODE_NODE" in os.environ else os.curdir
+        self.project = project or os.environ.get("LAB_PROJECT") or _context.project_name() or _project.declared() or "default"
+        has_outputs = "FNODE_NODE" in os.environ and "FNODE_WORKSPACE" not in os.environ
+        parent = tempfile.gettempdir() if has_outputs else os.curdir
         root_folder = root_folder or os.environ.get("DATA_ENVIRONMENT")
         if root_folder == "temp":
             root_folder = tempfile.mkdtemp(prefix="lab-")

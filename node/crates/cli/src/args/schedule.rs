@@ -71,6 +71,9 @@ pub(crate) enum ScheduleCommand {
         /// Print the output of the job, or the progress of the pipeline, until it ends. The exit code is 1 if it failed
         #[arg(long, short)]
         follow: bool,
+        /// Wait until the run has ended. The exit code is 1 if it failed
+        #[arg(long, short)]
+        wait: bool,
     },
     /// Remove a schedule. Its jobs stay
     #[command(after_help = "EXAMPLES:\n  fnode schedule remove nightly\n  fnode schedule remove nightly --json")]

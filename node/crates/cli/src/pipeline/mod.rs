@@ -66,10 +66,15 @@ async fn find(client: &mut Client, given: &str) -> Result<PipelineDetails, CliEr
     Ok(pipeline)
 }
 
-/// Like `fnode pipeline show --watch`.
-pub(super) async fn watch(mut client: Client, id: &str, output: Printer) -> Result<Exit, CliError> {
+/// Like `fnode pipeline show` with `--watch` or `--wait`.
+pub(super) async fn follow(
+    mut client: Client,
+    id: &str,
+    then: PipelineFollowArgs,
+    output: Printer,
+) -> Result<Exit, CliError> {
     let pipeline = client.get(&path(id)).await?;
-    show::present(client, pipeline, PipelineFollowArgs { watch: true, wait: false }, output).await
+    show::present(client, pipeline, then, output).await
 }
 
 /// The parameters of an earlier definition whose values did not come from its file.

@@ -6,7 +6,7 @@ mod requests;
 
 use hyper::Method;
 
-use super::args::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
+use super::args::{PipelineFollowArgs, ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
@@ -25,8 +25,8 @@ pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, outpu
         ScheduleCommand::Edit(args) => edit(&mut client, *args, output).await?,
         ScheduleCommand::Pause(schedule) => set_paused(&mut client, &schedule.name, true).await?,
         ScheduleCommand::Resume(schedule) => set_paused(&mut client, &schedule.name, false).await?,
-        ScheduleCommand::Run { schedule, tick, follow } => {
-            return run(client, &schedule.name, tick, follow, output).await;
+        ScheduleCommand::Run { schedule, tick, follow, wait } => {
+            return run(client, &schedule.name, tick, PipelineFollowArgs { watch: follow, wait }, output).await;
         }
         ScheduleCommand::Remove(schedule) => return print_done(&remove(&mut client, &schedule.name).await?, output),
         ScheduleCommand::Show { schedule, all } => {
@@ -92,7 +92,7 @@ async fn run(
     mut client: Client,
     name: &str,
     tick: Option<String>,
-    follows: bool,
+    then: PipelineFollowArgs,
     output: Printer,
 ) -> Result<Exit, CliError> {
     let request = RunScheduleRequest { tick };
@@ -103,11 +103,14 @@ async fn run(
         ));
     }
     let text = match (&run.job, &run.pipeline) {
-        (Some(job), _) if follows => {
+        (Some(job), _) if then.watch => {
             say(&format!("job {job}"));
             return follow::follow_to_end(client, job, &LogStart::default(), false, output).await;
         }
-        (None, Some(id)) if follows => return super::pipeline::watch(client, id, output).await,
+        (Some(job), _) if then.wait => {
+            return follow::wait_to_end(client, std::slice::from_ref(job), None, false, output).await;
+        }
+        (None, Some(id)) if then.watch || then.wait => return super::pipeline::follow(client, id, then, output).await,
         (Some(job), _) => fields(&[("job", job.clone()), ("next", format!("fnode logs -f {job}"))]),
         (None, pipeline) => {
             let id = pipeline.clone().unwrap_or_default();

@@ -21,7 +21,7 @@ use super::client::{Client, segment};
 use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::jobs::fetching::FetchLine;
-use super::jobs::find_job::find_job;
+use super::jobs::find_job::{find_job, find_work};
 use super::jobs::follow::{self, how};
 use super::output::say;
 use relay::{Relay, SessionEnd};
@@ -75,10 +75,14 @@ async fn check_daemon(client: &mut Client) -> Result<(), CliError> {
     }
 }
 
-/// The id of the job that the user means. The daemon explains why it cannot be entered, if it is still queued.
+/// The id of the job or workspace that the user means. The daemon explains why it cannot be entered, if it is still queued.
 async fn find_started(client: &mut Client, given: &str) -> Result<String, CliError> {
     check_daemon(client).await?;
-    let id = find_job(client, given).await?;
+    let mut id = find_job(client, given).await?;
+    if id.parse::<proto::JobId>().is_err() {
+        // No job has this name.
+        id = find_work(client, given, "kind=workspace").await?.jobs.pop().unwrap_or(id);
+    }
     Ok(wait_for_start(client, &id, MOMENT).await?.line.id)
 }
 
