@@ -219,26 +219,30 @@ scenario('a comparison shows whole names, what differs in commands, and jobs tha
   await page.locator('.mark', { hasText: '-98,765,432 at not set' }).waitFor();
 });
 
-scenario('an edited trial runs with the parameters that it records', async () => {
-  const { id } = await node.call('POST', '/sweeps', {
-    job: { project: 'demo', name: 'tuning', command: ['echo', 'got', '${lr}', '--opt=${opt}'], cpu_milli: 10 },
-    definition: { method: 'grid', parameters: { lr: [0.5], opt: ['sgd'] } },
-  });
-  await open(`/job/${await node.ended(`${id}/0`)}`);
-  await press('Edit and run');
-  await confirm({ Parameters: '{"lr": 0.04, "opt": "adam"}' });
-  await texts('.log div', ['got 0.04 --opt=adam']);
+scenario(
+  'an edited trial runs with the parameters that it records',
+  async () => {
+    const { id } = await node.call('POST', '/sweeps', {
+      job: { project: 'demo', name: 'tuning', command: ['echo', 'got', '${lr}', '--opt=${opt}'], cpu_milli: 10 },
+      definition: { method: 'grid', parameters: { lr: [0.5], opt: ['sgd'] } },
+    });
+    await open(`/job/${await node.ended(`${id}/0`)}`);
+    await press('Edit and run');
+    await confirm({ Parameters: '{"lr": 0.04, "opt": "adam"}' });
+    await texts('.log div', ['got 0.04 --opt=adam']);
 
-  await press('Edit and run');
-  await role('textbox', 'Parameters').fill('{"lr": 0.04, "opt": "lion"}');
-  await press('Run');
-  await see('the command gives it adam');
-  await role('textbox', 'Parameters').fill('{"lr": 0.04, "opt": "adam"}');
-  await field('Command').fill('echo got 0.04 --opt=lion');
-  await confirm();
-  await texts('.log div', ['got 0.04 --opt=lion']);
-  await texts('[aria-label=Parameters] dd', ['0.04', 'lion']);
-});
+    await press('Edit and run');
+    await role('textbox', 'Parameters').fill('{"lr": 0.04, "opt": "lion"}');
+    await press('Run');
+    await see('the command gives it adam');
+    await role('textbox', 'Parameters').fill('{"lr": 0.04, "opt": "adam"}');
+    await field('Command').fill('echo got 0.04 --opt=lion');
+    await confirm();
+    await texts('.log div', ['got 0.04 --opt=lion']);
+    await texts('[aria-label=Parameters] dd', ['0.04', 'lion']);
+  },
+  { allow: /status of 400/ },
+);
 
 scenario('Now lists jobs by their end, keeps my failures, and names the job that another one needed', async () => {
   const gate = join(lab.directory, 'fail');
