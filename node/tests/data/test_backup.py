@@ -53,22 +53,22 @@ class Backup(DataCase):
 
         with ThreadPoolExecutor() as pool:
             list(pool.map(back_up, "abc"))
-        self.assertEqual([path.suffix for path in (place / "backups").iterdir()], [".json"])
+        self.assertEqual((len(list(place.glob("backups/*"))), list(place.glob("locks/*"))), (1, []))
         self.ok("restore", place, "--check")
 
     def test_a_backup_waits_while_another_node_has_the_place(self):
         self.start("a")
-        lock = self.lab.shared / "backup/backups/0000.lock"
+        lock = self.lab.shared / "backup/locks/0000.lock"
         lock.parent.mkdir(parents=True)
         lock.write_text("1")
         command = self.lab.command("a", "backup", lock.parent.parent)
         with subprocess.Popen(command, env=self.lab.environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as backup:
             self.assertIn("node 0000", backup.stderr.readline())
-            self.assertEqual(list(lock.parent.glob("*.json")), [])
+            self.assertEqual(list(lock.parent.parent.glob("backups/*")), [])
             # In the thorough run, its node has died.
             if not tiers.IS_THOROUGH:
                 lock.unlink()
-        self.assertEqual((backup.returncode, [path.suffix for path in lock.parent.iterdir()]), (0, [".json"]))
+        self.assertEqual((backup.returncode, list(lock.parent.iterdir())), (0, []))
 
     def test_a_dataset_without_any_file_gets_a_warning(self):
         self.start("a")

@@ -5,16 +5,13 @@
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::http::{REPEATED_HEADER, REQUEST_HEADER};
-use api::submit::SubmitResponse;
 use axum::Json;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use daemon::{NodeError, NodeHandle};
-use proto::{GroupId, JobId, JobState};
+use proto::GroupId;
 
-use crate::auth::rights::{self, Level};
 use crate::error::ApiError;
-use crate::versions;
 
 /// The ends of the `POST` routes that may run again.
 const REPEATABLE_POSTS: [&str; 26] = [
@@ -115,28 +112,6 @@ fn is_repeatable(action: &str, target: &str) -> bool {
 pub(crate) fn unknown_outcome() -> ApiError {
     let message = "the daemon was restarted during this request, which may have taken effect";
     ErrorBody::new(ErrorCode::Conflict, message, "check that before you repeat it").into()
-}
-
-/// The response for a submission that an earlier try has made. `chosen` is the job's id in the body, or empty.
-pub(crate) async fn submitted(node: &NodeHandle, chosen: &str) -> Result<Option<SubmitResponse>, ApiError> {
-    let id = if chosen.is_empty() { request_id() } else { chosen.parse().ok().filter(|_| is_repeated()) };
-    let Some(id) = id else { return Ok(None) };
-    let Some(spec) = node.group(id)?.and_then(|group| group.submitted).map(|it| it.spec) else { return Ok(None) };
-    rights::require(&spec.project, Level::Write)?;
-    if spec.parent.is_none() {
-        // The earlier daemon may have ended before it wrote this.
-        versions::record_inputs(node, id, &proto::version::inputs(&spec)).await?;
-    }
-    let first = spec.members().next().map(|member| node.job(JobId { group: id, member })).transpose()?.flatten();
-    Ok(Some(SubmitResponse {
-        id: id.to_string(),
-        jobs: spec.len(),
-        held_by: Vec::new(),
-        state: first.map_or(JobState::Queued, |job| job.state()).into(),
-        node: None,
-        explanation: None,
-        warning: String::new(),
-    }))
 }
 
 #[cfg(test)]

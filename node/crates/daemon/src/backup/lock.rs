@@ -16,7 +16,7 @@ use super::repository::{Repository, store_failed};
 use crate::error::NodeError;
 use crate::spawn;
 
-const FOLDER: &str = "backups";
+const FOLDER: &str = "locks";
 const SUFFIX: &str = ".lock";
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const ABANDONED_AFTER: Duration = Duration::from_mins(1);
@@ -55,7 +55,7 @@ impl PlaceLock {
             }
             // If two nodes wait for each other, the one with the greater id gives way.
             while others.first().is_some_and(|other| *other < lock.name) {
-                lock.remove(&lock.name).await?;
+                lock.remove(&lock.name).await;
                 tokio::time::sleep(LOOK_EVERY).await;
                 others = lock.others(&mut seen).await?;
             }
@@ -116,7 +116,10 @@ impl PlaceLock {
         for name in listed.into_keys().filter(|name| name.ends_with(SUFFIX) && *name != self.name) {
             let Some(content) = self.read(&name).await? else { continue };
             match seen.get(&name).filter(|(before, _)| *before == content) {
-                Some((_, since)) if since.elapsed() >= ABANDONED_AFTER => self.remove(&name).await?,
+                Some((_, since)) if since.elapsed() >= ABANDONED_AFTER => {
+                    self.remove(&name).await;
+                    continue;
+                }
                 Some(_) => {}
                 None => drop(seen.insert(name.clone(), (content, Instant::now()))),
             }
@@ -138,8 +141,11 @@ impl PlaceLock {
         self.objects.put(&self.place, &format!("{FOLDER}/{}", self.name), content).await.map_err(store_failed)
     }
 
-    async fn remove(&self, name: &str) -> Result<(), NodeError> {
-        self.objects.remove(&self.place, &format!("{FOLDER}/{name}")).await.map_err(store_failed)
+    /// Credentials may forbid removals, to protect the backups. A lock that stays counts as abandoned after a while.
+    async fn remove(&self, name: &str) {
+        if let Err(error) = self.objects.remove(&self.place, &format!("{FOLDER}/{name}")).await {
+            tracing::debug!(%error, "cannot remove the lock of a backup");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The layout of a place with backups. `files/ab/HASH` has each content once, for all backups. `backups/NAME.json` is
 //! written last, so only complete backups have one. It names an index, which has a line `KIND HASH SIZE` for each file.
-//! `backups/NODE.lock` exists while that node makes a backup (`lock.rs`).
+//! `locks/NODE.lock` exists while that node makes a backup (`lock.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

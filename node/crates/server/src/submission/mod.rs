@@ -3,6 +3,7 @@
 
 mod batch;
 pub(crate) mod earlier;
+pub(crate) mod repeated;
 pub(crate) mod reuse;
 pub(crate) mod run_time;
 pub(crate) mod secrets;

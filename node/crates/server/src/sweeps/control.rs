@@ -43,7 +43,7 @@ pub(crate) async fn start(
     caller: Caller,
     ValidJson(SweepRequest { mut job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
-    if let Some(response) = repeats::submitted(&node, &job.id).await? {
+    if let Some(response) = submission::repeated::submitted(&node, &job.id).await? {
         return Ok(axum::Json(response));
     }
     submission::name_secrets(&node, &mut job);

@@ -30,7 +30,7 @@ pub(crate) async fn submit(
     caller: Caller,
     ValidJson(mut request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
-    if let Some(response) = repeats::submitted(&node, &request.id).await? {
+    if let Some(response) = submission::repeated::submitted(&node, &request.id).await? {
         return Ok(axum::Json(response));
     }
     if let Some(id) = repeats::request_id().filter(|_| request.id.is_empty()) {
@@ -126,7 +126,7 @@ pub(crate) async fn rerun(
     Path(id): Path<String>,
     OptionalJson(mut request): OptionalJson<RerunRequest>,
 ) -> ApiResult<SubmitResponse> {
-    if let Some(response) = repeats::submitted(&node, "").await? {
+    if let Some(response) = submission::repeated::submitted(&node, "").await? {
         return Ok(axum::Json(response));
     }
     node.membership().check_member()?;
@@ -290,7 +290,7 @@ pub(crate) async fn part(
     Path(id): Path<String>,
     ValidJson(request): ValidJson<PartRequest>,
 ) -> ApiResult<SubmitResponse> {
-    if let Some(response) = repeats::submitted(&node, "").await? {
+    if let Some(response) = submission::repeated::submitted(&node, "").await? {
         return Ok(axum::Json(response));
     }
     node.membership().check_member()?;
