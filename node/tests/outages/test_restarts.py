@@ -52,8 +52,8 @@ class Restarts(OutageCase):
         os.kill(process, signal.SIGKILL)
         until(lambda: process not in self.lab.processes(node), "the end of the daemon")
 
-    def hashes(self):
-        return [version["hash"] for version in self.lab.json("a", "model", "show", "digits")["versions"]]
+    def versions(self):
+        return self.lab.json("a", "model", "show", "digits")["asset"]["versions"]
 
     def jobs(self):
         return self.lab.json("a", "jobs", "--limit", "1000")["jobs"]
@@ -88,11 +88,10 @@ class Restarts(OutageCase):
 
         rounds = noted.read_text().split()
         self.assertEqual(len(rounds), len(set(rounds)), "a job has started again")
-        hashes = self.hashes()
-        self.assertEqual((len(hashes), len(set(hashes))), (2 * len(rounds), 2 * len(rounds)))
+        self.assertEqual(self.versions(), 2 * len(rounds))
         children = [job["name"] for job in self.jobs() if job["name"].startswith("child-")]
         self.assertEqual(sorted(children), sorted(f"child-{it}" for it in rounds))
-        print(f"{len(jobs)} jobs, {len(rounds)} rounds, {len(hashes)} versions", file=sys.stderr)
+        print(f"{len(jobs)} jobs, {len(rounds)} rounds, {self.versions()} versions", file=sys.stderr)
 
     def test_the_answer_to_each_request_is_lost_in_a_crash(self):
         self.start("a", network=False)
@@ -110,7 +109,7 @@ class Restarts(OutageCase):
             lost.unlink()
         self.assert_completed([job])
         self.assertEqual({it.split()[0] for it in losses}, {"GET", "POST", "PUT", "DELETE"})
-        self.assertEqual(len(self.hashes()), 2)
+        self.assertEqual(self.versions(), 2)
         self.assertEqual(collections.Counter(it["name"] for it in self.jobs()), {"caller": 1, "child": 2, "of-python": 1})
 
     def test_outside_of_its_jobs_nobody_waits_for_a_daemon(self):

@@ -24,7 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, UnixStream};
 
-use self::restarts::{JobRequest, RestartWait};
+use self::restarts::{RequestTry, RestartWait};
 use super::error::CliError;
 use super::versions::pinning;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
@@ -72,7 +72,7 @@ pub struct Client {
     /// Whether the command runs in a job of this daemon, and so waits for its restart.
     is_in_job: bool,
     /// In a job, the request that is being sent.
-    request: Option<JobRequest>,
+    request: Option<RequestTry>,
 }
 
 /// The socket of a node that serves several users of this machine.

@@ -49,16 +49,16 @@ const REPEATABLE_POSTS: [&str; 26] = [
 
 /// What a client has said about its request.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct JobRequest {
+pub(crate) struct RequestMarks {
     id: Option<GroupId>,
     is_repeated: bool,
 }
 
 tokio::task_local! {
-    static REQUEST: JobRequest;
+    static REQUEST: RequestMarks;
 }
 
-impl JobRequest {
+impl RequestMarks {
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         let id = headers.get(REQUEST_HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
         Self { id, is_repeated: headers.contains_key(REPEATED_HEADER) }

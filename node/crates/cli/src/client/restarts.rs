@@ -40,12 +40,12 @@ pub(super) fn is_in_job(home: &Path, variables: Variables<'_>) -> bool {
 
 /// What the daemon learns about a request of a job.
 #[derive(Clone, Copy)]
-pub(super) struct JobRequest {
+pub(super) struct RequestTry {
     id: GroupId,
     is_repeated: bool,
 }
 
-impl JobRequest {
+impl RequestTry {
     pub(super) fn add_to(self, headers: &mut HeaderMap) {
         headers.insert(REQUEST_HEADER, HeaderValue::try_from(self.id.to_string()).expect("an id is printable"));
         if self.is_repeated {
@@ -67,10 +67,10 @@ pub(crate) struct RestartWait {
 }
 
 impl RestartWait {
-    pub(super) fn request(&mut self) -> JobRequest {
+    pub(super) fn request(&mut self) -> RequestTry {
         let now = || std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         let id = *self.id.get_or_insert_with(|| GroupId::v7(now(), rand::random()));
-        JobRequest { id, is_repeated: self.may_have_arrived }
+        RequestTry { id, is_repeated: self.may_have_arrived }
     }
 
     /// Returns true after a pause if the request should be sent again, and false at once if `error` is final.

@@ -172,7 +172,7 @@ impl Responder {
         let mut response = if mlflow::serves(request.uri().path()) {
             self.call_mlflow(caller, local, request, &mut visit).await
         } else {
-            let (of_job, method) = (repeats::JobRequest::of(request.headers()), request.method().clone());
+            let (of_job, method) = (repeats::RequestMarks::of(request.headers()), request.method().clone());
             let handler = async { self.call_handler(caller, request, &mut visit).await.into_response() };
             run_upgrade(of_job.run(&self.shared.api.node, method, handler).await)
         };
