@@ -102,7 +102,9 @@ async fn a_missing_package_fails_the_job_with_the_installer_output() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let log = dir.path().join("job.log");
     let environments = Environments::open(&dir.path().join("environments"), FNODE.as_ref()).expect("a fresh directory");
-    let wanted = EnvironmentRequest { wishes: Default::default(),
+    let wanted = EnvironmentRequest {
+        wishes: Default::default(),
+        cpus: 1,
         kind: RecipeKind::PyProject,
         bytes: b"[project]\nname = 'x'\nversion = '1'\ndependencies = ['such-pkg @ file:///no/such_pkg-1.0-py3-none-any.whl']\n"
             .to_vec(),
