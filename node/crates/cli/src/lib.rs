@@ -21,6 +21,7 @@ mod guide;
 mod hosts;
 mod image;
 mod jobs;
+mod laptop;
 mod levers;
 mod options;
 pub mod output;

@@ -14,7 +14,6 @@ mod job_config;
 mod job_values;
 mod monitor_times;
 mod params;
-mod plan;
 mod queue;
 mod retrieve;
 mod scaffold;
@@ -31,12 +30,15 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
+pub(crate) use console::Console;
+pub(crate) use error::AtlasError;
+pub(crate) use params::FILE as PARAMS_FILE;
 pub use sdk_request::sdk_request;
+pub(crate) use submission::Submission;
 
 use args::{AtlasCommand, AtlasServerCli, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
 use config::ConfigDirs;
-use console::Console;
-use error::{AtlasError, explain};
+use error::explain;
 
 use crate::client::Client;
 use crate::error::{CliError, explain_usage_of};

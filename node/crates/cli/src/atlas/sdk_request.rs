@@ -8,7 +8,7 @@
 //! | `parallel-stages` | the directory of a job | whether its `job.config.yaml` asks for parallel stages |
 //! | `submit` | the directory of a job | the [`SubmittedJob`]. Standard input is a [`Submission`] |
 //! | `prepare` | the same | the request that would submit it, for a sweep. The files are sent, but no job is created |
-//! | `plan` | copies of a few files of a job | for a laptop, see `plan.rs` |
+//! | `plan` | copies of a few files of a job | for a laptop, see `../laptop.rs` |
 //!
 //! Each line of the output is a JSON object. Lines with `level` and `message` are for the user. The last line has either
 //! the `result`, or the kind of the `error` and a `message`.
@@ -54,7 +54,7 @@ pub fn sdk_request(args: impl Iterator<Item = OsString>) -> ExitCode {
             Err(error) => return unknown(&format!("the submission is invalid: {error}")),
         },
         "plan" => match serde_json::from_reader(std::io::stdin().lock()) {
-            Ok(input) => super::plan::plan(input, path).map(|plan| plan.to_string()),
+            Ok(input) => crate::laptop::plan(input, path).map(|plan| plan.to_string()),
             Err(error) => return unknown(&format!("the submission is invalid: {error}")),
         },
         _ => return unknown(&format!("the request {name:?} is unknown")),

@@ -194,7 +194,7 @@ impl Submission {
 
     /// Does what [`Self::submit`] does without a daemon, or [`Self::prepare`] for a template. Returns the arguments for
     /// `fnode submit`, and whether the caller waits for the job.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         self,
         directory: &Path,
         is_template: bool,

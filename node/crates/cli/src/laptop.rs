@@ -14,11 +14,8 @@ use proto::{ContentId, Manifest, ManifestFile};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::console::Console;
-use super::error::AtlasError;
-use super::params;
-use super::submission::Submission;
 use crate::args::{Cli, Command, RunArgs, SubmitArgs, separate_command};
+use crate::atlas::{AtlasError, Console, PARAMS_FILE, Submission};
 use crate::error::{CliError, explain_usage};
 use crate::exit::Exit;
 use crate::submit::{files, request, slips};
@@ -27,7 +24,7 @@ use local::package_files::PackageFiles;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PlanInput {
+pub(crate) struct PlanInput {
     /// The arguments of `fnode submit`. They are not used if there is a `submission`.
     arguments: Vec<String>,
     submission: Option<Submission>,
@@ -47,7 +44,7 @@ pub(super) struct PlanInput {
 }
 
 /// The `request` without its bundle, and what the laptop needs to know to complete it. Or only the `help`.
-pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasError> {
+pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasError> {
     if let Some(directories) = &input.directories {
         let mut words = Vec::from_iter(input.arguments.iter().map(OsString::from));
         separate_command(&mut words, &|word| directories.contains(word));
@@ -93,7 +90,7 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
         crate::run::streams::make_session(&mut request, is_json)?;
     }
     // The laptop sends this file empty, so a text is what the submission has written.
-    let params_file = std::fs::read_to_string(directory.join(params::FILE)).unwrap_or_default();
+    let params_file = std::fs::read_to_string(directory.join(PARAMS_FILE)).unwrap_or_default();
     Ok(json!({
         "request": request, "dir": given.to_string_lossy(), "no_bundle": no_bundle, "params_file": params_file,
         "git": args.options.has("git"), "quiet": args.quiet, "is_session": is_session,
