@@ -71,7 +71,7 @@ def request(name: str, path: str, body: Optional[Dict[str, Any]] = None) -> Any:
         text = "{} cannot answer this package, which needs fnode {}: {}; install it, or set FNODE_BIN to its path"
         raise SubmissionError(text.format(program, __version__, reason))
     for line in other:
-        _console.warning(line)
+        _console.warning_once(line)
     if "error" in answer:
         raise _ERRORS[answer["error"]](answer["message"])
     return answer["result"]

@@ -78,7 +78,7 @@ class Anywhere:
     def test_a_variable_that_the_code_reads_is_passed_or_named_and_a_credential_is_not_passed(self):
         self.write({"train.py": "import os\nprint(os.getenv('SEED'), os.environ.get('API_KEY'))"})
         done = self.fnode("run", "--", "python3", "train.py", SEED="3", API_KEY="x", UNRELATED="1")
-        self.assertEqual(done.stdout, "None None\n" if self.is_laptop else "3 None\n")
+        self.assertEqual(done.stdout, "3 None\n")
         self.assertEqual([name in done.stderr for name in ("SEED", "API_KEY", "UNRELATED")], [True, True, False])
 
     def test_a_fetched_folder_is_not_sent(self):

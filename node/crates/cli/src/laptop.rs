@@ -15,12 +15,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::args::{Cli, Command, RunArgs, SubmitArgs, separate_command};
-use crate::atlas::{AtlasError, Console, PARAMS_FILE, Submission};
+use crate::atlas::{AtlasError, Console, PARAMS_FILE, Submission, add_root_to_python_path};
 use crate::error::{CliError, explain_usage};
 use crate::exit::Exit;
-use crate::submit::{files, request, slips};
+use crate::output::say;
+use crate::submit::{environment, request, slips};
 use api::submit::SubmitRequest;
-use local::package_files::PackageFiles;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -51,6 +51,7 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
         return Ok(json!({"arguments": Vec::from_iter(words.iter().map(|word| word.to_string_lossy()))}));
     }
     let mut is_session = false;
+    let is_of_foundations = input.submission.is_some();
     let (mut args, is_json, is_local) = if let Some(submission) = input.submission {
         let (args, is_local) = submission.plan(directory, input.is_template, input.has_engine, Console::json())?;
         (args, false, is_local)
@@ -81,10 +82,11 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     // Also without a bundle, `directory` has the name of the default project.
     let no_bundle = args.files().is_none();
     args.options = args.options.without("no-bundle");
+    args.is_run = input.is_run;
     let mut request = checked_request(&args, input.package_files)?;
     request.set_umask(input.umask.unwrap_or(api::submit::USUAL_UMASK));
-    if input.is_run {
-        crate::run::complete(&mut request)?;
+    if is_of_foundations {
+        add_root_to_python_path(&mut request);
     }
     if is_session {
         crate::run::streams::make_session(&mut request, is_json)?;
@@ -121,16 +123,16 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
         return Err(CliError::usage("--params is not a JSON object", "use a file with one, or JSON text"));
     }
     let mut request = request(args)?;
-    request.check().map_err(CliError::Refused)?;
     let Some(paths) = package_files else { return Ok(request) };
     let kind = FileKind::File { content: ContentId([0; 32]), size: 0, executable: false };
     let files = paths.into_iter().map(|path| ManifestFile { path, kind: kind.clone() }).collect();
     let manifest = Manifest { files, removed: Vec::new() };
     manifest.check().map_err(|error| CliError::Wrong(error.to_string()))?;
     if !args.command.iter().any(|word| word.starts_with('/') || word.contains("=/") || word.contains("..")) {
-        slips::warn(args.dir(), &request);
+        slips::find_in(args.dir(), &request).inspect(|slip| say(&format!("fnode: warning: {slip}")));
     }
-    let environment = files::environment(&PackageFiles::of(&manifest), args.dir(), &request, false)?;
+    let (environment, note) = environment(&manifest, args.dir(), &request)?;
+    note.inspect(|note| say(&format!("fnode: {note}")));
     request.set_files(String::new(), environment, None);
     Ok(request)
 }

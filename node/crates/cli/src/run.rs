@@ -21,7 +21,8 @@ use crate::jobs::follow::{self, Followed, LogStart};
 use crate::jobs::get::{Got, bring_back};
 use crate::jobs::merge::Merge;
 use crate::output::{Printer, clean, say};
-use crate::submit::active_environment::explain_missing_module;
+use crate::submit::active_environment::explain_missing;
+use crate::submit::prepare::Work;
 use crate::submit::{self, path_hints, sbatch};
 
 /// The codes of a program that SIGPIPE or SIGTERM has ended.
@@ -76,12 +77,10 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
     if session.is_some() {
         args.options = crate::options::of_values([("on-lost", "fail")])?.then(&args.options);
     }
-    let (mut request, sent) = submit::prepare_job(&mut client, &args, output.is_json()).await?;
-    let (sent, dir) =
-        (sent.map(|sent| sent.files), args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned()));
-    sent.iter().try_for_each(|sent| submit::chosen_files::check(&dir, sent, &request, "the job"))?;
-    submit::variables::choose(&dir, sent.as_ref(), &mut request, true);
-    complete(&mut request)?;
+    let mut request = submit::request(&args)?;
+    let sent = submit::prepare_job(&mut client, &mut request, args.files(), Work::Job, output.is_json()).await?;
+    let sent = sent.map(|sent| sent.files);
+    let dir = args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned());
     session.map(|_| streams::make_session(&mut request, output.is_json())).transpose()?;
     let is_input_explained = session.is_some() || streams::warn_about_input(&request.command);
     let handle = |kind| signal(kind).map_err(|error| CliError::Start(plain(&error)));
@@ -148,7 +147,7 @@ impl SubmittedRun<'_> {
             // Several runs may share one terminal.
             let name = if job.line.name.is_empty() { String::new() } else { clean(&job.line.name, &[]) + " " };
             say(&format!("fnode: the job {name}{node}{}{files}", follow::how(&job)));
-            explain_missing_module(&mut client, &job).await;
+            explain_missing(&mut client, &job).await;
         }
         if !self.is_input_explained {
             streams::explain_missing_input(&mut client, &job).await;

@@ -1,14 +1,19 @@
 //! What a node and the commands on its machine share: the data directory, the way to the API, the accounts of the
-//! machine, and the Python package on disk. With this crate, `cli` needs neither `daemon` nor `server`.
+//! machine, the Python package on disk, and the rules for the files and variables of a job. With this crate, `cli`
+//! needs neither `daemon` nor `server`.
 
 pub mod accounts;
 pub mod api_file;
+pub mod hidden_files;
 pub mod home;
 pub mod package_files;
 pub mod private_files;
 pub mod project_file;
+pub mod saves;
+pub mod scripts;
 pub mod sdk;
 pub mod selection;
+pub mod variables;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

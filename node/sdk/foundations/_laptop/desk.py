@@ -14,12 +14,7 @@ from .._errors import ConfigurationError
 from . import listing
 from .listing import Entry
 
-_OF_MACHINE = re.compile(
-    r"PATH|HOME|USER\w*|LOGNAME|SHELL|PWD|TMP|TMPDIR|TEMP|TERM|LANG|TZ|CI|DISPLAY|VIRTUAL_ENV|\w*(APPDATA|_PROXY)"
-    r"|(LC|LD|XDG|SSH|CONDA|CUDA|FNODE|FOUNDATIONS)_\w+"
-)
-_READ = re.compile(r"""(?:environ(?:\.\w+)?[(\[]|getenv\(|env:|\$[{(]?)\s*['"]?([A-Z]\w*)|(\w+)['"] in os\.environ""")
-_CODE_MAX = 1000, 1 << 20
+_SCRIPT_MAX = 1 << 20
 
 
 def umask() -> int | None:
@@ -30,7 +25,7 @@ def umask() -> int | None:
 
 
 def _text(entry: Entry | None) -> str:
-    is_small = entry and entry.kind == "file" and entry.size <= _CODE_MAX[1]
+    is_small = entry and entry.kind == "file" and entry.size <= _SCRIPT_MAX
     return pathlib.Path(entry.source).read_text("latin-1") if is_small and entry and isinstance(entry.source, str) else ""
 
 
@@ -57,14 +52,8 @@ def add_order_of_times(request: dict[str, Any], entries: dict[str, Entry]) -> No
         entries[listing.ORDER_FILE] = Entry.of_text(json.dumps([groups[time] for time in sorted(groups)]))
 
 
-def warnings(request: dict[str, Any], entries: dict[str, Entry]) -> Iterator[str]:
-    """Names the variables and the paths of this machine that the job will miss."""
-    code = sorted((path for path in entries if path.endswith((".py", ".yaml", ".yml"))), key=lambda it: it.count("/"))
-    texts = [_scripts(request, entries), *(_text(entries[path]) for path in code[: _CODE_MAX[0]])]
-    used = {"".join(found) for text in texts if "env" in text or "$" in text for found in _READ.findall(text)}
-    missing = used.intersection(os.environ).difference(request["env"], request["secrets"])
-    if names := ", ".join(sorted(it for it in missing if not _OF_MACHINE.fullmatch(it))):
-        yield f"the job does not get your {names}, which its code may read; use --env NAME or --secret NAME"
+def warnings(request: dict[str, Any]) -> Iterator[str]:
+    """Names the paths of this machine that the job will miss."""
     for value in (word.rpartition("=")[2] for word in request["command"][1:]):
         if value.startswith(("~/", "/tmp/", os.path.expanduser("~/"))) and not value.startswith(tuple(request["data"])):
             yield f"{value} is a path of this machine, and what the job writes there stays on its node; use a relative one"

@@ -8,7 +8,7 @@ import hashlib
 import json
 import os
 import sqlite3
-from typing import Iterator
+from typing import Iterable, Iterator
 
 from .. import _home
 
@@ -44,6 +44,18 @@ def digest(place: str, size: int | None = None) -> str:
             found.update(piece)
             left -= len(piece)
     return found.hexdigest()
+
+
+def among(root: str, paths: Iterable[str]) -> dict[str, str]:
+    """The `paths` that still are as they were fetched, each with the start of its job's id."""
+    found = {}
+    with record_of(root) as record:
+        for path in record.keys() & paths:
+            file, place = record[path], os.path.join(root, path)
+            if os.path.isfile(place) and file.digest == digest(place):
+                time, index = f"{file.order[1]:012x}", file.job.partition(".")[2]
+                found[path] = f"{time[:8]}-{time[8:]}" + (f"/{index}" if index else "")
+    return found
 
 
 @contextlib.contextmanager

@@ -23,6 +23,8 @@ _ESCAPE_BASE = 0x10FF00
 _JUNCTION = 0xA0000003
 # As in `proto/src/directory.rs`.
 FETCHED_MARK, MODES_FILE, ORDER_FILE = ".fnode-fetched", ".fnode.modes", ".fnode.order"
+# What a fetch has put beside a path that was taken.
+_SECOND_VERSION = re.compile(r"\.fnode-[0-9a-fA-F]{8}[0-9.-]*$")
 
 
 @dataclass
@@ -112,6 +114,8 @@ def _is_junction(item: os.DirEntry[str]) -> bool:
 
 
 def _is_left_out(item: os.DirEntry[str], is_directory: bool) -> bool:
+    if _SECOND_VERSION.search(item.name):
+        return True
     if is_directory:
         return item.name in LEFT_OUT or any(os.path.isfile(os.path.join(item.path, it)) for it in ("pyvenv.cfg", FETCHED_MARK))
     return item.name in (".DS_Store", FETCHED_MARK, MODES_FILE, ORDER_FILE) or item.name.endswith(".pyc")

@@ -10,7 +10,7 @@ from typing import Any, Sequence
 from .. import _client, _console
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, desk, hub, listing, plans, slips, text, upload
+from . import checkout, desk, fetched, hub, listing, plans, slips, text, upload, variables
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -63,14 +63,14 @@ class Submission:
         for warning in slips.about_files(root, self._entries, request["data"]):
             self._say("warning: " + warning)
         if self._entries:
-            for warning in desk.warnings(request, self._entries):
+            for warning in desk.warnings(request):
                 self._say("warning: " + warning)
             request["checkout"] = checkout.add_checkout(root, self._entries)
             desk.add_order_of_times(request, self._entries)
             if self.plan.get("git"):
                 desk.add_repository(root, self._entries)
         hub.provide(self._client, request, self._say)
-        self._transport.repeat(self._send_files)
+        self._transport.repeat(lambda: self._complete(root))
         self._transport.senders[request["bundle"][:10]] = lambda: upload.send_bundle(self._transport, self._entries)
         return request
 
@@ -98,6 +98,33 @@ class Submission:
         if answer["warning"]:
             self._say("warning: " + answer["warning"])
         return answer
+
+    def _complete(self, root: str) -> None:
+        """Sends the files, and lets the node choose the variables and the earlier results that the job gets."""
+        self._send_files()
+        request, is_sweep = self.plan["request"], self._body.get("is_template", False)
+        # Foundations adds the job's directory, which must not hide the user's own path.
+        adds_root = "submission" in self._body and request["env"].get("PYTHONPATH") == "."
+        job = dict(request, env={name: it for name, it in request["env"].items() if name != "PYTHONPATH" or not adds_root})
+        body = {"job": job, "is_sweep": is_sweep, "variables": [name for name in os.environ if name.isascii()]}
+        if is_sweep or request["array"] or "checkpoint" in request:
+            found = fetched.among(root, self._entries)
+            body["fetched"] = {listing.to_manifest(path): origin for path, origin in found.items()}
+        try:
+            answer = self._client.request("POST", "/laptop/preparations", body)
+        except RefusedError as error:
+            if error.status != 404:
+                raise
+            return self._say("warning: the node is too old to pass your variables; name them with --env, or upgrade it")
+        variables.apply(request, root, answer["variables"], answer["private_variables"], self._say)
+        if adds_root and "." not in request["env"]["PYTHONPATH"].split(":"):
+            request["env"]["PYTHONPATH"] += ":."
+        for warning in answer["warnings"]:
+            self._say("warning: " + warning)
+        for path in answer["left_out"]:
+            del self._entries[listing.from_manifest(path)]
+        if answer["left_out"]:
+            self._send_files()
 
     def _ask(self, say: Say | None) -> dict[str, Any]:
         return plans.ask(self._transport, "plan", self._folder, self._copies, self._body, say)

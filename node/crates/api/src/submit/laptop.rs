@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::SubmitRequest;
 use crate::blob::OutputFile;
 
 /// The nodes that have a TLS port for the lab.
@@ -63,6 +64,31 @@ pub struct PlanResponse {
     pub output: String,
     /// The directory in which the copies were. Messages may name it.
     pub root: String,
+}
+
+/// A job whose files a laptop has sent, with what only the laptop knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct PreparationRequest {
+    pub job: SubmitRequest,
+    /// Whether trials or calls are made from the job.
+    pub is_sweep: bool,
+    /// The names of the laptop's environment variables.
+    pub variables: Vec<String>,
+    /// The job from which each path of the bundle was fetched.
+    pub fetched: BTreeMap<String, String>,
+}
+
+/// What the laptop changes before it submits the job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PreparationResponse {
+    /// The variables that the job may read. It gets those whose values are harmless.
+    pub variables: Vec<String>,
+    /// Further variables that it may read, and that are only named to the user.
+    pub private_variables: Vec<String>,
+    /// The paths of the bundle that the job must not get.
+    pub left_out: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A script on a machine without a node becomes a job.

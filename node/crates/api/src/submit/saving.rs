@@ -66,7 +66,7 @@ impl SignalInfo {
 impl SubmitRequest {
     /// # Errors
     /// The first invalid option, with a hint.
-    pub(super) fn options(&self) -> Result<JobOptions, ErrorBody> {
+    pub fn options(&self) -> Result<JobOptions, ErrorBody> {
         if self.grace_s.is_some_and(|grace_s| grace_s > GRACE_MAX_S) {
             return Err(ErrorBody::bad_input("the grace period is longer than a day", "give --grace at most 24h"));
         }

@@ -321,7 +321,16 @@ fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
     } else {
         is_left_out_file(name.as_encoded_bytes()) || is_link_to_input(entry)
     };
-    by_default && !included.matched(entry.path(), is_dir).is_whitelist()
+    (by_default || is_second_version(&name.to_string_lossy())) && !included.matched(entry.path(), is_dir).is_whitelist()
+}
+
+/// Whether a fetch has put this beside a path that was taken, as `model.pt.fnode-0a1b2c3d`. The end of the job's id may
+/// be followed by its index in an array, and by a number.
+fn is_second_version(name: &str) -> bool {
+    let tag = name.rsplit_once(".fnode-").and_then(|(_, tag)| tag.split_at_checked(8));
+    tag.is_some_and(|(id, numbers)| {
+        id.chars().all(|c| c.is_ascii_hexdigit()) && numbers.chars().all(|c| c.is_ascii_digit() || ".-".contains(c))
+    })
 }
 
 /// Whether this is a link that a node has made to a dataset, a model or the outputs of a step.

@@ -34,7 +34,7 @@ pub(crate) use console::Console;
 pub(crate) use error::AtlasError;
 pub(crate) use params::FILE as PARAMS_FILE;
 pub use sdk_request::sdk_request;
-pub(crate) use submission::Submission;
+pub(crate) use submission::{Submission, add_root_to_python_path};
 
 use args::{AtlasCommand, AtlasServerCli, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
 use config::ConfigDirs;

@@ -20,7 +20,8 @@ use crate::client::Client;
 use crate::error::{CliError, plain};
 use crate::options::{of_values, of_words};
 use crate::project::{self, Source};
-use crate::submit::{Submitted, prepare_job, submit_job};
+use crate::submit::prepare::Work;
+use crate::submit::{self, Submitted};
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
 use yaml::ConfigError;
@@ -162,7 +163,10 @@ impl Submission {
         let request = JobRequest { params: None, ..self.into_request(directory, stores, console)? };
         let mut request = request.with_image(client, console).await?;
         request.place(client, task.chosen(config.as_deref()), console).await?;
-        let (prepared, sent) = prepare_job(client, &arguments(&request)?, false).await?;
+        let args = arguments(&request)?;
+        let mut prepared = submit::request(&args)?;
+        let sent = submit::prepare_job(client, &mut prepared, args.files(), Work::Sweep, false).await?;
+        add_root_to_python_path(&mut prepared);
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
     }
@@ -365,18 +369,16 @@ fn environment(config: JobConfig, has_cache_mode: bool) -> Vec<(String, String)>
     if has_cache_mode {
         variables.retain(|(name, _)| name != CACHE_MODE);
     }
-    add_root_to_python_path(&mut variables);
     variables.extend(config.log_level.map(|level| ("FOUNDATIONS_LOG_LEVEL".to_owned(), level)));
     variables
 }
 
 /// Adds the root of the job's directory to `PYTHONPATH`, so that scripts in subdirectories can import modules from
 /// the root, as in Foundations.
-fn add_root_to_python_path(environment: &mut Vec<(String, String)>) {
-    match environment.iter_mut().rfind(|(name, _)| name == "PYTHONPATH") {
-        Some((_, path)) if path.is_empty() => ".".clone_into(path),
-        Some((_, path)) => path.push_str(":."),
-        None => environment.push(("PYTHONPATH".to_owned(), ".".to_owned())),
+pub(crate) fn add_root_to_python_path(job: &mut SubmitRequest) {
+    let path = job.env.entry("PYTHONPATH".to_owned()).or_default();
+    if !path.split(':').any(|part| part == ".") {
+        path.push_str(if path.is_empty() { "." } else { ":." });
     }
 }
 
@@ -419,7 +421,7 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
     // Check that the daemon runs before anything is written or read.
     let _: NodeInfo = client.get("/node").await?;
     let mut args = arguments(request)?;
-    if let Some(report) = crate::submit::sbatch::apply(&mut args)? {
+    if let Some(report) = submit::sbatch::apply(&mut args)? {
         report.refuse_dry_run(&args)?;
         console.info(&report.summary());
         report.warnings.iter().for_each(|warning| console.warning(warning));
@@ -435,7 +437,10 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
         request.command,
         client.home().display()
     ));
-    let submitted = submit_job(client, &args, false).await?;
+    let mut job = submit::request(&args)?;
+    let sent = submit::prepare_job(client, &mut job, args.files(), Work::Job, false).await?;
+    add_root_to_python_path(&mut job);
+    let submitted = submit::submitted(submit::post(client, "/jobs", &job, &job.id).await?, sent.as_ref());
     if !submitted.answer.warning.is_empty() {
         console.warning(&submitted.answer.warning);
     }
@@ -526,15 +531,12 @@ mod tests {
 
     #[test]
     fn the_root_is_added_to_the_end_of_pythonpath() {
-        let looked = |given: &[(&str, &str)]| {
-            let mut given: Vec<_> =
-                given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            add_root_to_python_path(&mut given);
-            given.into_iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>()
-        };
-        assert_eq!(looked(&[]), ["PYTHONPATH=."]);
-        assert_eq!(looked(&[("PYTHONPATH", "")]), ["PYTHONPATH=."]);
-        assert_eq!(looked(&[("PYTHONPATH", "lib"), ("A", "1")]), ["PYTHONPATH=lib:.", "A=1"]);
+        for (given, expected) in [(None, "."), (Some(""), "."), (Some("lib"), "lib:."), (Some(".:lib"), ".:lib")] {
+            let mut job = SubmitRequest::default();
+            job.env.extend(given.map(|path| ("PYTHONPATH".to_owned(), path.to_owned())));
+            add_root_to_python_path(&mut job);
+            assert_eq!(job.env["PYTHONPATH"], expected);
+        }
     }
 
     #[test]
@@ -610,8 +612,8 @@ mod tests {
             let variables = environment(config.clone(), has_cache_mode);
             variables.into_iter().map(|(name, _)| name).collect::<Vec<_>>()
         };
-        assert_eq!(names(false), ["FNODE_CACHE", "PYTHONPATH"]);
-        assert_eq!(names(true), ["PYTHONPATH"]);
+        assert_eq!(names(false), ["FNODE_CACHE"]);
+        assert!(names(true).is_empty());
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::jobs::alone;
 use crate::output::notes::NoteFilter;
 use crate::output::{Printer, say, write_out};
-use crate::submit::active_environment::explain_missing_module;
+use crate::submit::active_environment::explain_missing;
 use api::error::ErrorCode;
 use api::http::{ATTEMPT_HEADER, OFFSET_HEADER};
 use api::job::{AttemptInfo, JobDetails, JobStatus};
@@ -205,7 +205,7 @@ async fn say_failure(client: &mut Client, job: &JobDetails, is_line_open: bool, 
     }
     let line_break = if is_line_open && std::io::stdout().is_terminal() { "\n" } else { "" };
     say(&format!("{line_break}fnode: job {} {}", job.line.id, how(job)));
-    explain_missing_module(client, job).await;
+    explain_missing(client, job).await;
 }
 
 /// The node of the requested attempt if its log was lost with that node. Without `attempt`, this is the attempt that
@@ -233,7 +233,7 @@ pub(crate) async fn follow_to_end(
         output.print_json_line(&job)?;
     } else {
         say(&format!("fnode: job {id} {}", how(&job)));
-        explain_missing_module(&mut client, &job).await;
+        explain_missing(&mut client, &job).await;
     }
     Ok(exit_of(&job, propagate))
 }
@@ -286,7 +286,7 @@ pub(crate) async fn wait_to_end(
             if ids.len() == 1 { output.print_json(&job)? } else { output.print_json_line(&job)? }
         } else {
             output.write_text(&format!("job {} {}\n", job.line.id, how(&job)))?;
-            explain_missing_module(&mut client, &job).await;
+            explain_missing(&mut client, &job).await;
         }
         if exit == Exit::Done {
             exit = exit_of(&job, propagate);

@@ -28,8 +28,8 @@ use crate::output::mover::{Mover, inherit_owners};
 use crate::output::place::{Aside, is_directory, make_room};
 use crate::output::{clean, say};
 use overlaps::Overlaps;
-pub(crate) use record::fetched_from;
 use record::{FetchRecord, JobOrder};
+pub(crate) use record::{fetched_among, fetched_from};
 
 /// Further conflicts are only counted.
 const NAMED_MAX: usize = 20;

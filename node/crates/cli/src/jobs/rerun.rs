@@ -8,7 +8,8 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
-use crate::submit::{files, sbatch};
+use crate::submit::prepare::Work;
+use crate::submit::{changes, sbatch};
 use api::job::JobDetails;
 use api::submit::{RerunRequest, SubmitResponse, check_takes_arguments};
 
@@ -22,9 +23,13 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
     } else if !args.command.is_empty() {
         request.command = Some(args.command.clone());
     }
-    let mut job = files::asked_for(&earlier)?;
+    let mut job = changes::asked_for(&earlier)?;
+    job.command = [request.command.clone().unwrap_or(job.command), request.arguments.clone()].concat();
+    let work = if args.resume { Work::Resumed } else { Work::Job };
     request.options =
-        files::change(&mut client, &mut job, &args.options, args.fresh.as_deref(), output.is_json()).await?.words();
+        changes::change(&mut client, &mut job, &args.options, args.fresh.as_deref(), work, output.is_json())
+            .await?
+            .words();
     if sbatch::is_batch(&earlier.line.command) && args.options.has("cpus memory gpus nodes array signal") {
         say("fnode: warning: the script keeps its earlier SLURM_* variables; for new ones, use fnode submit --sbatch");
     }

@@ -275,7 +275,6 @@ fn with_params(text: &str, mut inserter: Inserter, params: &BTreeMap<String, Str
 fn step(entry: &YamlEntry, args: &SubmitArgs) -> Result<StepRequest, Mistake> {
     let refuse = |error: CliError| Mistake::new(entry, &error.to_string());
     let job = crate::submit::request(args).map_err(refuse)?;
-    job.check().map_err(CliError::Refused).map_err(refuse)?;
     let mut step = StepRequest { name: entry.key.clone(), job, ..StepRequest::default() };
     for entry in entries(entry)? {
         match entry.key.as_str() {

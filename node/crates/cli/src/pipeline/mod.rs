@@ -10,16 +10,19 @@ mod show;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest, StepRequest};
+use api::error::ErrorCode;
+use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest};
 use api::submit::SubmitRequest;
 use proto::GroupId;
 
-use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs, SubmitArgs};
+use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
 use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
-use super::submit::prepare_job;
+use super::submit::cache::leave_out_definition;
+use super::submit::changes::change;
+use super::submit::prepare::{Preparation, Work};
 use super::values::Pair;
 use crate::jobs::follow::{is_passing, reconnect};
 use crate::jobs::merge::Merge;
@@ -138,22 +141,11 @@ pub(super) async fn request_of_file(
     choices: &Choices<'_>,
     is_quiet: bool,
 ) -> Result<PipelineRequest, CliError> {
-    let file = PipelineFile::read(file, choices)?;
-    send_with_variables(client, file, is_quiet, false).await
+    send_files(client, PipelineFile::read(file, choices)?, is_quiet).await
 }
 
-/// Sends the directories of the steps, and returns the complete request.
+/// Prepares the steps, and returns the complete request.
 async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
-    send_with_variables(client, file, is_quiet, true).await
-}
-
-/// A schedule outlasts the shell, so its variables are only named.
-async fn send_with_variables(
-    client: &mut Client,
-    file: PipelineFile,
-    is_quiet: bool,
-    passes_variables: bool,
-) -> Result<PipelineRequest, CliError> {
     if let Some(path) = &file.leftover {
         say(&format!(
             "fnode: warning: no item writes {path}, but steps can still read it; remove it if it is an old result"
@@ -163,43 +155,20 @@ async fn send_with_variables(
         say(&format!("fnode: warning: {text}"));
     }
     let mut request = file.request;
-    let steps = &mut request.definition.steps;
-    // Steps with the same directory get the same files, also if these change in the meantime.
-    let mut groups: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (at, (StepRequest { job, .. }, args)) in steps.iter().zip(&file.jobs).enumerate() {
-        let state = (args.options.has("git"), super::submit::desk::compares_times(args.dir(), job));
-        let key =
-            format!("{:?}", (args.files(), job.packages(), job.rule(), &job.python, &job.image, &job.chdir, state));
-        groups.entry(key).or_default().push(at);
-    }
-    for group in groups.into_values() {
-        let (first, files) =
-            (&file.jobs[group[0]], paths::files_of_all(&Vec::from_iter(group.iter().map(|&at| &steps[at].job))));
-        let options = first
-            .options
-            .clone()
-            .without("files writes")
-            .then(&crate::options::of_values(files.iter().map(|it| ("files", it.as_str())))?);
-        let args =
-            SubmitArgs { dir: first.dir.clone(), command: first.command.clone(), options, ..SubmitArgs::default() };
-        let (all, sent) = prepare_job(client, &args, is_quiet).await?;
-        let files = sent.as_ref().map(|sent| sent.files.clone()).unwrap_or_default();
-        let mut variables = super::submit::variables::ShellVariables::read(args.dir(), &files, passes_variables);
-        for at in group {
-            let (StepRequest { name, job, .. }, path) = (&mut steps[at], &request.definition.file);
-            job.python.clone_from(&all.python);
-            job.set_files(all.bundle.clone(), all.environment.clone(), all.checkout.clone());
-            super::submit::files::leave_out_definition(job, args.dir.as_deref(), Path::new(path));
-            if let Some(sent) = &sent {
-                let in_line =
-                    |error| CliError::Wrong(format!("{path}:{}: step {name}: {error}", file.lines_of_files[at]));
-                super::submit::chosen_files::check(args.dir(), &sent.files, job, &format!("step {name}"))
-                    .map_err(in_line)?;
+    let path = &request.definition.file;
+    let mut preparation = Preparation::new(is_quiet);
+    for ((step, args), line) in request.definition.steps.iter_mut().zip(&file.jobs).zip(file.lines_of_files) {
+        let who = format!("step {}", step.name);
+        let work = if step.sweep.is_some() { Work::Sweep } else { Work::Job };
+        leave_out_definition(&mut step.job, args.files(), Path::new(path));
+        match preparation.add(client, &mut step.job, args.files(), work, &who).await {
+            Err(error) if error.has_code(ErrorCode::BadInput) => {
+                return Err(CliError::Wrong(format!("{path}:{line}: {who}: {error}")));
             }
-            variables.apply(&files, job);
-        }
-        variables.report("the pipeline");
+            prepared => prepared?,
+        };
     }
+    preparation.finish("the pipeline");
     request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
     request.user = super::named_user();
     Ok(request)
@@ -208,8 +177,7 @@ async fn send_with_variables(
 async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, CliError> {
     let earlier = find(&mut client, &args.name.pipeline).await?;
     let mut job = SubmitRequest { project: earlier.line.project.clone(), ..SubmitRequest::default() };
-    let options =
-        super::submit::files::change(&mut client, &mut job, &args.options, None, output.is_json()).await?.words();
+    let options = change(&mut client, &mut job, &args.options, None, Work::Job, output.is_json()).await?.words();
     let mut request = RetryRequest { from: args.from.clone(), definition: None, options, restart: args.restart };
     // Without the file, only the directory in which the user stands is known to be theirs.
     let mut checkout = std::env::current_dir().ok().filter(|here| Path::new(&earlier.file).parent() == Some(here));

@@ -69,16 +69,6 @@ pub(super) fn unsearched(steps: &[StepRequest], graph: &[Step]) -> Option<String
     })
 }
 
-/// The patterns for one upload that has the files of all these jobs.
-pub(super) fn files_of_all(jobs: &[&SubmitRequest]) -> BTreeSet<String> {
-    let are_listed = jobs.iter().all(|job| job.files.iter().any(|text| !text.starts_with('!')));
-    let own = Vec::from_iter(jobs.iter().map(|job| &job.files));
-    let holds =
-        |text: &&String| if text.starts_with('!') { own.iter().all(|it| it.contains(*text)) } else { are_listed };
-    let written = exclusions(jobs.iter().flat_map(|job| &job.writes));
-    BTreeSet::from_iter(own.iter().copied().flatten()).into_iter().filter(holds).cloned().chain(written).collect()
-}
-
 fn exclusions<'a>(writes: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
     writes.map(|path| format!("!/{path}")).collect()
 }

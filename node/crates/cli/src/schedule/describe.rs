@@ -1,5 +1,6 @@
 //! The texts about schedules.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use comfy_table::Cell;
@@ -26,10 +27,11 @@ pub(super) fn list(schedules: &[ScheduleInfo], output: Printer) -> String {
 }
 
 pub(super) fn summary(details: &ScheduleDetails) -> String {
-    fields(&first_fields(&details.schedule))
+    fields(&first_fields(details))
 }
 
-fn first_fields(schedule: &ScheduleInfo) -> Vec<(&'static str, String)> {
+fn first_fields(details: &ScheduleDetails) -> Vec<(&'static str, String)> {
+    let schedule = &details.schedule;
     let mut lines = vec![
         ("schedule", schedule.name.clone()),
         ("state", serde_text(&schedule.state)),
@@ -37,7 +39,16 @@ fn first_fields(schedule: &ScheduleInfo) -> Vec<(&'static str, String)> {
         ("when", format!("{}, {} ({})", schedule.words, schedule.timezone, schedule.pattern)),
     ];
     lines.extend(next_fields(&schedule.next));
+    lines.push(("variables", variables(details)));
     lines
+}
+
+/// The names of the variables that the schedule has stored. They outlast the shell from which they came.
+fn variables(details: &ScheduleDetails) -> String {
+    let steps = details.pipeline.iter().flat_map(|pipeline| &pipeline.definition.steps).map(|step| &step.job);
+    let names = details.job.iter().chain(steps).flat_map(|job| job.env.keys().map(String::as_str));
+    let names: BTreeSet<&str> = names.filter(|name| local::variables::is_of_user(name)).collect();
+    Vec::from_iter(names).join(", ")
 }
 
 fn next_fields(next: &[TickTime]) -> impl Iterator<Item = (&'static str, String)> {
@@ -55,7 +66,7 @@ pub(super) fn preview(preview: &SchedulePreview) -> String {
 pub(super) fn overview(details: &ScheduleDetails, all: bool, output: Printer) -> String {
     let schedule = &details.schedule;
     let duration = |seconds| (seconds > 0).then(|| format!("up to {}", exact(Duration::from_secs(seconds))));
-    let mut lines = first_fields(schedule);
+    let mut lines = first_fields(details);
     lines.extend([
         ("project", schedule.project.clone()),
         ("user", schedule.user.clone()),

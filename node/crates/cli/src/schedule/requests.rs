@@ -9,7 +9,8 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::options::of_values;
 use crate::pipeline::{Choices, chosen, request_of_file};
-use crate::submit::{files, prepare_job, sbatch};
+use crate::submit::prepare::{Work, prepare};
+use crate::submit::{self, changes, sbatch};
 use crate::values::Pair;
 use api::pipeline::PipelineRequest;
 use api::schedule::{ScheduleDetails, ScheduleSettings};
@@ -63,16 +64,19 @@ pub(super) async fn settings(
         Some(_) if is_unchanged => {}
         Some(Some(old)) => {
             let new = settings.job.insert(old.clone());
-            files::change(client, new, &job.options, job.dir.as_deref(), is_quiet).await?;
-            new.check_files().map_err(CliError::Refused)?;
             if !job.command.is_empty() {
                 new.command = job.command;
             }
+            changes::change(client, new, &job.options, job.dir.as_deref(), Work::Job, is_quiet).await?;
+            new.check_files().map_err(CliError::Refused)?;
         }
         _ if !has_command => {
             return Err(CliError::usage("there is nothing to run", "give a command after --, or --pipeline FILE"));
         }
-        _ => settings.job = Some(prepare_job(client, &job, is_quiet).await?.0),
+        _ => {
+            let new = settings.job.insert(submit::request(&job)?);
+            prepare(client, new, job.files(), Work::Job, is_quiet).await?;
+        }
     }
     Ok(settings)
 }

@@ -8,7 +8,8 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::jobs::find_job::find_job;
 use crate::output::say;
-use crate::submit::files;
+use crate::submit::changes;
+use crate::submit::prepare::{Work, prepare};
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
 use api::submit::{Packages, SubmitRequest};
 
@@ -23,7 +24,8 @@ pub(crate) async fn first(
 ) -> Result<RevisionRequest, CliError> {
     let (user, project, command) = (crate::named_user(), project.to_owned(), options.command.clone());
     let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
-    files::change(client, &mut job, &options.replica, options.dir.as_deref(), is_quiet).await?;
+    crate::options::with_params(&options.replica)?.apply(&mut job);
+    prepare(client, &mut job, options.dir.as_deref(), Work::Job, is_quiet).await?;
     revision(client, options, job, is_quiet).await
 }
 
@@ -35,9 +37,14 @@ pub(crate) async fn next(
     is_quiet: bool,
 ) -> Result<UpdateServiceRequest, CliError> {
     let earlier = crate::options::of_words(service.revisions.first().map_or(&[], |newest| &newest.options))?;
-    let mut job = SubmitRequest { project: service.service.project.clone(), ..earlier.request() };
-    let given = files::change(client, &mut job, &options.replica, options.dir.as_deref(), is_quiet).await?;
-    let (SubmitRequest { bundle, environment, checkout, .. }, command) = (job, options.command.clone());
+    let mut job = SubmitRequest {
+        project: service.service.project.clone(),
+        command: options.command.clone(),
+        ..earlier.request()
+    };
+    let given =
+        changes::change(client, &mut job, &options.replica, options.dir.as_deref(), Work::Job, is_quiet).await?;
+    let SubmitRequest { bundle, environment, checkout, command, .. } = job;
     let job = SubmitRequest { bundle, environment, checkout, command, cpu_milli: 0, ..SubmitRequest::default() };
     let revision = revision(client, options, job, is_quiet).await?;
     Ok(UpdateServiceRequest { revision, options: given.words(), ..UpdateServiceRequest::default() })

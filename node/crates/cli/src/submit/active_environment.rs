@@ -2,9 +2,8 @@
 //! and commands recommend this option when a job has failed because a package is missing.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::OnceLock;
 
 use api::job::{JobDetails, JobStatus};
 use api::submit::ACTIVE_PACKAGES;
@@ -13,9 +12,6 @@ use serde::Deserialize;
 use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::say;
-
-/// The directory that this process has submitted. Other commands look for a missing module in the current one.
-pub(super) static SUBMITTED_DIR: OnceLock<PathBuf> = OnceLock::new();
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct ActiveEnvironment {
@@ -66,22 +62,27 @@ impl ActiveEnvironment {
     }
 }
 
-/// If the job failed because Python did not find a module, prints which Python it was and what to do.
-pub(crate) async fn explain_missing_module(client: &mut Client, job: &JobDetails) {
+/// If the job has failed without a path of the user or a module of Python, prints what to do.
+pub(crate) async fn explain_missing(client: &mut Client, job: &JobDetails) {
     if job.line.state != JobStatus::Failed || job.line.array.is_some() {
         return;
     }
     let Some(attempt) = job.attempts.iter().find(|attempt| attempt.counts) else { return };
     // This is only a hint. Without the log, the command has still done its work.
     let Some(tail) = last_lines(client, &job.line.id, 5).await else { return };
+    let dir = super::directories::of_job(&job.line.id);
+    if let Some(dir) = &dir
+        && let Some(hint) = super::path_hints::not_sent(client, dir, job, &tail).await
+    {
+        say(&format!("fnode: {hint}"));
+    }
     let Some(module) = missing_module(&tail) else { return };
     if module == "fnode" {
         return say(
             "fnode: the Python package of fnode is called foundations, and every job has it; write: import foundations",
         );
     }
-    let dir = SUBMITTED_DIR.get().map_or(Path::new("."), PathBuf::as_path);
-    if let Some(place) = super::slips::place_of_module(dir, module) {
+    if let Some(place) = super::slips::place_of_module(dir.as_deref().unwrap_or(Path::new(".")), module) {
         say(&format!("fnode: {place}"));
     }
     let version = attempt.runtime_info.as_ref().map_or("", |info| &info.python);

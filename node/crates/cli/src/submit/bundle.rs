@@ -1,10 +1,12 @@
 //! Sends a directory to the daemon as a bundle. The files are hashed first, and only those that the daemon does not
 //! have are sent.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use futures::stream;
@@ -13,21 +15,21 @@ use hyper::Method;
 use hyper::body::Frame;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use proto::blob::FileKind;
-use proto::{ContentId, ManifestFile, codec};
+use proto::{ContentId, Manifest, ManifestFile, codec};
 
 use super::active_environment::ActiveEnvironment;
 use super::batches;
 use super::bundle_warnings;
-use super::checkout;
+use super::checkout::{self, CheckoutScan};
+use super::prepare::{Messages, Work};
 use crate::client::Client;
 use crate::error::CliError;
-use crate::output::say;
 use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
+use api::node::NodeInfo;
 use api::record::{CheckoutInfo, DiffInfo};
-use api::submit::{Choices, SubmitRequest};
+use api::submit::{Choices, Packages, SubmitRequest};
 use blobs::{DirSurvey, PackProgress, RESERVE_BYTES, survey};
-use local::package_files::PackageFiles;
 
 /// Number of bytes that are read at a time.
 const CHUNK: usize = 256 << 10;
@@ -42,102 +44,146 @@ pub(crate) struct Sent {
     pub(crate) sent_bytes: u64,
     /// Size of the manifest, which is always sent.
     pub(crate) manifest_bytes: u64,
-    pub(crate) packages: PackageFiles,
     /// The git checkout that contains the directory.
     pub(crate) checkout: Option<CheckoutInfo>,
-    /// The links that lead out of the directory, with their targets.
-    pub(crate) outside_links: Vec<(String, String)>,
-    pub(crate) files: proto::Manifest,
+    pub(crate) files: Manifest,
 }
 
-/// Sends the directory `dir` to the daemon as a bundle. The packages of `active` replace those that `dir` lists.
-pub(crate) async fn send(
-    client: &mut Client,
-    dir: &Path,
-    active: Option<&ActiveEnvironment>,
-    job: &SubmitRequest,
-    is_quiet: bool,
-) -> Result<Sent, CliError> {
-    let has_git = Choices::of(&job.env).has_git;
-    if has_git && !dir.join(".git").is_dir() {
-        return Err(CliError::usage(
-            format!("--git finds no directory .git in {}", dir.display()),
-            "submit the top of a clone, and use --chdir",
-        ));
-    }
-    let looking = checkout::begin(dir);
-    // Git may rewrite its index, which must not happen after that file was hashed.
-    let (looked, looking) = if has_git { (looking.join().ok(), None) } else { (None, Some(looking)) };
-    let mut surveyed = match hash(client, dir, has_git, is_quiet) {
-        // The files of a run come back, so it needs a directory even if that is empty.
-        Err(CliError::Pack(blobs::PackError::Empty(dir))) if Choices::of(&job.env).is_run => {
-            let manifest = proto::Manifest::default();
-            DirSurvey { dir, encoded: codec::encode(&manifest), manifest }
+/// The directories of one submission, with and without their repositories. Each is hashed once.
+#[derive(Default)]
+pub(super) struct Directories(BTreeMap<(PathBuf, bool), Directory>);
+
+pub(super) struct Directory {
+    surveyed: DirSurvey,
+    checkout: Option<CheckoutScan>,
+    active: Option<ActiveEnvironment>,
+    /// The steps of a pipeline often have the same bundle.
+    last: Option<Sent>,
+}
+
+impl Directories {
+    pub(super) async fn read(
+        &mut self,
+        client: &mut Client,
+        dir: &Path,
+        job: &SubmitRequest,
+        work: Work,
+        is_quiet: bool,
+    ) -> Result<&mut Directory, CliError> {
+        let choices = Choices::of(&job.env);
+        let has_repositories = choices.has_git || work == Work::Workspace;
+        let place = match self.0.entry((dir.to_owned(), has_repositories)) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(place) => place,
+        };
+        super::check_directory(dir)?;
+        // Check that the daemon runs before a large directory is read.
+        let _: NodeInfo = client.get("/node").await?;
+        if choices.has_git && !dir.join(".git").is_dir() {
+            let what = format!("--git finds no directory .git in {}", dir.display());
+            return Err(CliError::usage(what, "submit the top of a clone, and use --chdir"));
         }
-        surveyed => surveyed?,
-    };
-    super::chosen_files::narrow(&mut surveyed, job)?;
-    bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
-    let looked = looked.or_else(|| looking?.join().ok()).flatten();
-    let mut generated = BTreeMap::new();
-    let checkout = looked.map(|looked| {
-        let has_new_files = looked.has_new_files(&surveyed.manifest);
-        let diff_info = looked.diff_of(&surveyed.manifest).map(|(text, is_cut)| {
-            let (content, size) = (add_file(&mut surveyed, checkout::DIFF_FILE, &text), text.len() as u64);
-            generated.insert(content.clone(), text);
-            DiffInfo { content, size, is_cut }
-        });
-        // Only changes to files of the bundle count. Other changes in the checkout do not affect the job.
-        let is_dirty = looked.word.is_dirty || has_new_files || diff_info.is_some();
-        CheckoutInfo { diff: diff_info, is_dirty, ..looked.word }
-    });
-    if let Some(text) = active.map(ActiveEnvironment::requirements) {
-        generated.insert(add_file(&mut surveyed, api::submit::ACTIVE_PACKAGES, &text), text);
+        // A workspace has the repository itself, and no record of it among its files.
+        let mut looking = (work != Work::Workspace).then(|| checkout::begin(dir));
+        // Git may rewrite its index, which must not happen after that file was hashed.
+        let looked = looking.take_if(|_| has_repositories).map(JoinHandle::join);
+        let surveyed = match hash(client, dir, has_repositories, is_quiet) {
+            // The files of a run come back, so it needs a directory even if that is empty.
+            Err(CliError::Pack(blobs::PackError::Empty(dir))) if choices.is_run => {
+                DirSurvey { dir, encoded: Vec::new(), manifest: Manifest::default() }
+            }
+            surveyed => surveyed?,
+        };
+        let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
+        Ok(place.insert(Directory { surveyed, checkout, active: None, last: None }))
     }
-    if let Some(text) = super::desk::order_of_times(&surveyed, job, checkout.as_ref().is_some_and(|it| !it.is_dirty)) {
-        generated.insert(add_file(&mut surveyed, proto::directory::ORDER_FILE, &text), text);
-    }
-    add_description(&mut surveyed, &mut generated);
-    Ok(Sent { checkout, ..store(client, &surveyed, generated, is_quiet).await? })
 }
 
-/// Like [`send`], for a directory in which its user goes on working. It keeps its repositories.
-pub(crate) async fn send_with_repositories(
-    client: &mut Client,
-    dir: &Path,
-    active: Option<&ActiveEnvironment>,
-    is_quiet: bool,
-) -> Result<Sent, CliError> {
-    let mut surveyed = hash(client, dir, true, is_quiet)?;
-    bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
-    let checkout = surveyed.dir.ancestors().find(|above| above.join(".git").exists());
-    if let Some(checkout) = checkout.filter(|_| surveyed.manifest.get(".git/HEAD").is_none()) {
-        let (git, dir) = (checkout.join(".git"), dir.display());
-        say(&format!(
-            "fnode: the repository of {} is not copied with {dir}; use git clone in the workspace",
-            git.display()
-        ));
+impl Directory {
+    pub(super) fn files(&self) -> &Manifest {
+        &self.surveyed.manifest
     }
-    let mut generated = BTreeMap::new();
-    if let Some(text) = active.map(ActiveEnvironment::requirements) {
-        generated.insert(add_file(&mut surveyed, api::submit::ACTIVE_PACKAGES, &text), text);
+
+    /// Sends `files` as a bundle, with the small files that describe them to the node. With `--active-env`, the job gets
+    /// the user's version of Python, unless it has one.
+    pub(super) async fn send(
+        &mut self,
+        client: &mut Client,
+        files: Manifest,
+        job: &mut SubmitRequest,
+        messages: &mut Messages,
+        is_quiet: bool,
+    ) -> Result<Sent, CliError> {
+        let dir = &self.surveyed.dir;
+        let mut bundle = Bundle { files, generated: BTreeMap::new() };
+        let checkout = self.checkout.as_ref().map(|scan| bundle.add_diff(scan));
+        if job.packages() == Packages::Active {
+            let active = self.active.take().map_or_else(|| ActiveEnvironment::read(dir), Ok)?;
+            if job.python.is_empty() && job.image.is_none() {
+                job.set_python(active.python.clone());
+            }
+            bundle.add(api::submit::ACTIVE_PACKAGES, active.requirements());
+            self.active = Some(active);
+        }
+        let is_committed = checkout.as_ref().is_some_and(|checkout| !checkout.is_dirty);
+        if let Some(text) = super::desk::order_of_times(dir, &bundle.files, job, is_committed) {
+            bundle.add(proto::directory::ORDER_FILE, text);
+        }
+        if let Some(text) = description(dir, &bundle.files) {
+            bundle.add(exec::environment::DESCRIPTION_FILE, text);
+        }
+        if let Some(last) = self.last.as_ref().filter(|last| last.files == bundle.files) {
+            return Ok(last.clone());
+        }
+        // The user can still interrupt the upload.
+        messages.warn(bundle_warnings::ignored_by_git(dir, &bundle.files));
+        let sent = Sent { checkout, ..store(client, dir, bundle, is_quiet).await? };
+        Ok(self.last.insert(sent).clone())
     }
-    add_description(&mut surveyed, &mut generated);
-    store(client, &surveyed, generated, is_quiet).await
+}
+
+struct Bundle {
+    files: Manifest,
+    /// The texts that are in no file of the directory, by their content id.
+    generated: BTreeMap<String, String>,
+}
+
+impl Bundle {
+    /// Adds a file that is not in the directory. Returns its content id.
+    fn add(&mut self, path: &str, text: String) -> String {
+        let content = ContentId::of(text.as_bytes());
+        let kind = FileKind::File { content, size: text.len() as u64, executable: false };
+        let file = ManifestFile { path: path.to_owned(), kind };
+        let files = &mut self.files.files;
+        match files.binary_search_by(|other| other.path.cmp(&file.path)) {
+            // The directory already has such a file if outputs of an earlier job were copied into it.
+            Ok(at) => files[at] = file,
+            Err(at) => files.insert(at, file),
+        }
+        self.generated.insert(content.to_string(), text);
+        content.to_string()
+    }
+
+    /// Adds the uncommitted changes. Only those to files of the bundle count, because others do not affect the job.
+    fn add_diff(&mut self, scan: &CheckoutScan) -> CheckoutInfo {
+        let has_new_files = scan.has_new_files(&self.files);
+        let diff = scan.diff_of(&self.files).map(|(text, is_cut)| {
+            let size = text.len() as u64;
+            DiffInfo { content: self.add(checkout::DIFF_FILE, text), size, is_cut }
+        });
+        let is_dirty = scan.word.is_dirty || has_new_files || diff.is_some();
+        CheckoutInfo { diff, is_dirty, ..scan.word.clone() }
+    }
 }
 
 /// A node builds a project without its repository. Those that take their version from its tags get a description.
-fn add_description(surveyed: &mut DirSurvey, generated: &mut BTreeMap<String, String>) {
+fn description(dir: &Path, files: &Manifest) -> Option<String> {
     const SIGNS: [&str; 6] = ["scm", "vcs", "dynamic-versioning", "dunamai", "pbr", "versioningit"];
     let describes_build =
         |path: &&str| ["pyproject.toml", "setup.py"].contains(&path.rsplit('/').next().unwrap_or(path));
-    let paths = surveyed.manifest.files.iter().map(|file| file.path.as_str()).filter(describes_build);
-    let mut texts = paths.filter_map(|path| std::fs::read_to_string(surveyed.dir.join(path)).ok());
-    if texts.any(|text| SIGNS.iter().any(|sign| text.contains(sign)))
-        && let Some(text) = checkout::describe(&surveyed.dir)
-    {
-        generated.insert(add_file(surveyed, exec::environment::DESCRIPTION_FILE, &text), text);
-    }
+    let paths = files.files.iter().map(|file| file.path.as_str()).filter(describes_build);
+    let mut texts = paths.filter_map(|path| std::fs::read_to_string(dir.join(path)).ok());
+    texts.any(|text| SIGNS.iter().any(|sign| text.contains(sign))).then(|| checkout::describe(dir))?
 }
 
 fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> Result<DirSurvey, CliError> {
@@ -151,13 +197,10 @@ fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> 
     Ok(surveyed)
 }
 
-/// Sends the manifest and the missing files. `generated` has the texts that are in no file, by their content id.
-async fn store(
-    client: &mut Client,
-    surveyed: &DirSurvey,
-    generated: BTreeMap<String, String>,
-    is_quiet: bool,
-) -> Result<Sent, CliError> {
+/// Sends the manifest and the missing files.
+async fn store(client: &mut Client, dir: &Path, bundle: Bundle, is_quiet: bool) -> Result<Sent, CliError> {
+    let Bundle { files, generated } = bundle;
+    let surveyed = DirSurvey { dir: dir.to_owned(), encoded: codec::encode(&files), manifest: files };
     let manifest = Bytes::from(surveyed.encoded.clone());
     let manifest_bytes = manifest.len() as u64;
     let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
@@ -171,33 +214,8 @@ async fn store(
         let _: BlobResponse = client.read_json(stored).await?;
         answer.missing.remove(at);
     }
-    sent_bytes += upload(client, surveyed, &answer, is_quiet).await?;
-    let packages = PackageFiles::of(&surveyed.manifest);
-    let outside_links = bundle_warnings::outside_links(&surveyed.manifest);
-    Ok(Sent {
-        answer,
-        sent_bytes,
-        manifest_bytes,
-        packages,
-        checkout: None,
-        outside_links,
-        files: surveyed.manifest.clone(),
-    })
-}
-
-/// Adds a file that is not in the directory to the bundle. Returns its content id.
-fn add_file(surveyed: &mut DirSurvey, path: &str, text: &str) -> String {
-    let (content, size) = (ContentId::of(text.as_bytes()), text.len() as u64);
-    let kind = FileKind::File { content, size, executable: false };
-    let file = ManifestFile { path: path.to_owned(), kind };
-    let files = &mut surveyed.manifest.files;
-    match files.binary_search_by(|other| other.path.cmp(&file.path)) {
-        // The directory already has such a file if outputs of an earlier job were copied into it.
-        Ok(at) => files[at] = file,
-        Err(at) => files.insert(at, file),
-    }
-    surveyed.encoded = codec::encode(&surveyed.manifest);
-    content.to_string()
+    sent_bytes += upload(client, &surveyed, &answer, is_quiet).await?;
+    Ok(Sent { answer, sent_bytes, manifest_bytes, checkout: None, files: surveyed.manifest })
 }
 
 /// Free disk space of the daemon, which runs on this machine. It is checked before a large directory is read.

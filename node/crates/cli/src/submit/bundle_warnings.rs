@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use api::submit::SubmitRequest;
 use proto::blob::FileKind;
 use proto::{ByteSize, Manifest};
-
-use crate::output::say;
 
 /// Ignored directories from this size on are named.
 const LARGE_BYTES: u64 = 100 << 20;
@@ -37,14 +36,15 @@ fn listed(paths: &[String]) -> String {
 }
 
 /// Warns about files of the bundle that git ignores. `dir` is its directory.
-pub(crate) fn warn_about_ignored(dir: &Path, manifest: &Manifest) {
+pub(super) fn ignored_by_git(dir: &Path, manifest: &Manifest) -> Vec<String> {
+    let mut warnings = Vec::new();
     let has_password = |config: String| {
         config.split("https://").skip(1).any(|url| url.split('/').next().is_some_and(|host| host.contains('@')))
     };
     if manifest.get(".git/config").is_some() && std::fs::read_to_string(dir.join(".git/config")).is_ok_and(has_password)
     {
-        say(
-            "fnode: warning: your colleagues can read the login in a URL of .git/config; use a credential helper of git",
+        warnings.push(
+            "your colleagues can read the login in a URL of .git/config; use a credential helper of git".to_owned(),
         );
     }
     let sized = manifest.files.iter().filter_map(|file| match file.kind {
@@ -55,21 +55,23 @@ pub(crate) fn warn_about_ignored(dir: &Path, manifest: &Manifest) {
     });
     let is_credential = |(path, size): (&str, u64)| (1..=CREDENTIAL_MAX).contains(&size) && looks_like_credential(path);
     if manifest.total_bytes() < LARGE_BYTES && !sized.clone().any(is_credential) {
-        return;
+        return warnings;
     }
     let seen = blobs::seen_by_git(dir);
+    // Results belong to the directory, because the next job may read them.
+    let results = crate::jobs::merge::fetched_among(dir, manifest);
     let (mut credentials, mut sizes) = (Vec::new(), BTreeMap::<&str, u64>::new());
     for (path, size) in sized {
         let mut on_the_way = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
         let Some(ignored) = on_the_way.find(|part| !seen.contains(*part)) else { continue };
         // Git may ignore all files of a directory instead of the directory, as with `data/*`.
         let directory = if ignored == path { path.rsplit_once('/').map_or(path, |(above, _)| above) } else { ignored };
-        *sizes.entry(directory).or_default() += size;
+        *sizes.entry(directory).or_default() += if results.contains_key(path) { 0 } else { size };
         credentials.extend(is_credential((path, size)).then(|| path.to_owned()));
     }
     if !credentials.is_empty() {
-        say(&format!(
-            "fnode: warning: git ignores {}, but the job gets a copy that your colleagues can read; leave credentials \
+        warnings.push(format!(
+            "git ignores {}, but the job gets a copy that your colleagues can read; leave credentials \
              out with .fnodeignore, and pass them with --secret",
             listed(&credentials)
         ));
@@ -77,35 +79,33 @@ pub(crate) fn warn_about_ignored(dir: &Path, manifest: &Manifest) {
     let large = sizes.into_iter().filter(|(_, size)| *size >= LARGE_BYTES);
     let large: Vec<String> = large.map(|(path, size)| format!("{path} ({})", ByteSize(size))).collect();
     if !large.is_empty() {
-        say(&format!(
-            "fnode: warning: git ignores {}, but the job gets a copy; leave out what it does not need with .fnodeignore",
+        warnings.push(format!(
+            "git ignores {}, but the job gets a copy; leave out what it does not need with .fnodeignore",
             listed(&large)
         ));
     }
+    warnings
 }
 
-/// The links of a bundle that lead out of it, with their targets.
-pub(crate) fn outside_links(manifest: &Manifest) -> Vec<(String, String)> {
-    let links = manifest.files.iter().filter_map(|file| match &file.kind {
-        FileKind::Link(target) if target.starts_with('/') => Some((file.path.clone(), target.clone())),
-        _ => None,
-    });
-    // W&B links its own log into the directory of each run.
-    links.filter(|(path, _)| !path.ends_with("/logs/debug-core.log")).collect()
-}
-
-/// Warns about links whose targets the job does not require with `--data`.
-pub(crate) fn warn_about_links(links: &[(String, String)], data: &[String]) {
-    let is_required =
-        |target: &Path| data.iter().any(|path| target.starts_with(path) || Path::new(path).starts_with(target));
-    let others: Vec<_> = links.iter().filter(|(_, target)| !is_required(Path::new(target))).collect();
-    if let Some((_, target)) = others.first() {
-        say(&format!(
-            "fnode: warning: the target of {} is not copied; to run only on nodes that have it, add --data {}",
-            listed(&others.iter().map(|(path, _)| path.clone()).collect::<Vec<_>>()),
-            target.escape_debug()
-        ));
+/// Warns about links that lead out of the bundle, unless the job requires their targets with `--data`.
+pub(super) fn outside_links(manifest: &Manifest, job: &SubmitRequest) -> Option<String> {
+    let mut paths = Vec::new();
+    let mut first_target = None;
+    for file in &manifest.files {
+        let FileKind::Link(target) = &file.kind else { continue };
+        let is_required =
+            job.data.iter().any(|data| Path::new(target).starts_with(data) || Path::new(data).starts_with(target));
+        // W&B links its own log into the directory of each run.
+        if target.starts_with('/') && !is_required && !file.path.ends_with("/logs/debug-core.log") {
+            paths.push(file.path.clone());
+            first_target.get_or_insert(target);
+        }
     }
+    let target = first_target?.escape_debug();
+    Some(format!(
+        "the target of {} is not copied; to run only on nodes that have it, add --data {target}",
+        listed(&paths)
+    ))
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! What the command line does for `--cache`: it takes the default of the project, and says why a job runs or not.
 
+use std::path::Path;
 use std::time::Duration;
 
 use api::job::{JobDetails, JobStatus};
+use api::submit::SubmitRequest;
 
 use crate::args::SubmitArgs;
 use crate::client::Client;
@@ -34,5 +36,14 @@ pub(crate) async fn announce(client: &mut Client, id: &str) {
         }
         tokio::time::sleep(pause).await;
         pause = PAUSE_MAX.min(pause * 5 / 4);
+    }
+}
+
+/// A cached job does not get the file that defines its pipeline or sweep, so that an edit of one step repeats no other.
+pub(crate) fn leave_out_definition(job: &mut SubmitRequest, dir: Option<&Path>, definition: &Path) {
+    let (Some(Ok(dir)), Ok(file)) = (dir.map(Path::canonicalize), definition.canonicalize()) else { return };
+    let path = file.strip_prefix(dir).ok().and_then(Path::to_str).filter(|path| !path.contains(['*', '?', '[', '\\']));
+    if job.cache && job.files.iter().all(|text| text.starts_with("!/")) {
+        job.files.extend(path.map(|path| format!("!/{path}")));
     }
 }

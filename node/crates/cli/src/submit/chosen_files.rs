@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::submit::SubmitRequest;
-use blobs::DirSurvey;
-use local::package_files::PackageFiles;
 use local::selection::{Selection, words};
 use proto::Manifest;
 use proto::blob::os_path;
@@ -13,23 +11,18 @@ use proto::version::is_within;
 
 use super::desk::read;
 use crate::error::CliError;
-use crate::output::{clean, say};
 
 const CODE: [&str; 4] = [".py", ".sh", ".R", ".jl"];
 const CODE_MAX: usize = 200;
 const NAMED_MAX: usize = 5;
 
-/// The node checks the patterns, and takes out single keys.
-pub(super) fn narrow(surveyed: &mut DirSurvey, job: &SubmitRequest) -> Result<(), CliError> {
+/// What the job gets of the `files` in `dir`. The node checks the patterns, and takes out single keys.
+pub(super) fn narrow(dir: &Path, files: &Manifest, job: &SubmitRequest) -> Result<Manifest, CliError> {
     if job.files.is_empty() && job.writes.is_empty() {
-        return Ok(());
+        return Ok(files.clone());
     }
-    let dir = &surveyed.dir;
-    let packages = PackageFiles::of(&surveyed.manifest).for_job(job, &|path| std::fs::read(dir.join(path)).ok());
-    let job = SubmitRequest { environment: packages.unwrap_or_default().0.as_ref().map(Into::into), ..job.clone() };
-    surveyed.manifest = select(dir, &surveyed.manifest, &job)?.files;
-    surveyed.encoded = proto::codec::encode(&surveyed.manifest);
-    Ok(())
+    let (environment, _) = super::environment(files, dir, job).unwrap_or_default();
+    Ok(select(dir, files, &SubmitRequest { environment, ..job.clone() })?.files)
 }
 
 fn select<'a>(dir: &Path, files: &Manifest, job: &'a SubmitRequest) -> Result<Selection<'a>, CliError> {
@@ -49,9 +42,9 @@ fn is_only_written(line: &str, path: &str) -> bool {
 }
 
 /// Checks the `files` of a job against what was `sent` of `dir`. A warning calls the job `who`.
-pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str) -> Result<(), CliError> {
+pub(super) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str) -> Result<Option<String>, CliError> {
     if job.files.iter().all(|text| text.starts_with('!')) {
-        return Ok(());
+        return Ok(None);
     }
     let (mut selection, text_of) = (select(dir, sent, job)?, |path: &str| read(&dir.join(os_path(path))));
     let excerpts = selection.finish(&text_of).map_err(CliError::Refused)?.concat();
@@ -66,11 +59,13 @@ pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str)
         .collect();
     let made =
         || job.files.iter().filter_map(|text| text.strip_prefix("!/")).chain(job.writes.iter().map(String::as_str));
+    let inputs = local::hidden_files::inputs(job);
     let is_hidden = |path: &&str| {
         path.contains('.')
             && !path.starts_with('/')
             && got.get(path).is_none()
             && !made().any(|it| is_within(path, it))
+            && !inputs.iter().any(|input| is_within(path, &input.place))
             && dir.join(path).is_file()
     };
     let mut hidden: Vec<String> = named.into_iter().filter(is_hidden).map(str::to_owned).collect();
@@ -92,13 +87,9 @@ pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str)
         );
     }
     hidden.truncate(NAMED_MAX);
-    if !hidden.is_empty() {
-        say(&format!(
-            "fnode: warning: {who} does not get {}, which its code names; add what it reads to `files`, and what it makes to `writes`",
-            clean(&hidden.join(", "), &[])
-        ));
-    }
-    Ok(())
+    let remedy = "add what it reads to `files`, and what it makes to `writes`";
+    Ok((!hidden.is_empty())
+        .then(|| format!("{who} does not get {}, which its code names; {remedy}", hidden.join(", "))))
 }
 
 #[cfg(test)]

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::submit::{SubmitRequest, USUAL_UMASK};
-use blobs::DirSurvey;
+use proto::Manifest;
 use proto::blob::os_path;
 
-const BUILD_TOOLS: [&str; 5] = ["make", "gmake", "snakemake", "ninja", "cmake"];
 const TEXT_MAX: u64 = 1 << 20;
 
 /// Reading it with the system call would change it for other threads.
@@ -20,54 +19,36 @@ pub(crate) fn umask() -> u32 {
         .unwrap_or(USUAL_UMASK)
 }
 
+/// Empty if the file is missing or large.
 pub(super) fn read(path: &Path) -> String {
     let is_small = path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() <= TEXT_MAX);
-    is_small.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default()
+    let bytes = is_small.then(|| std::fs::read(path).ok()).flatten().unwrap_or_default();
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// The command, and the files that it names.
 pub(super) fn scripts(dir: &Path, job: &SubmitRequest) -> String {
-    let (line, start) = (job.command.join(" "), dir.join(job.chdir.as_deref().unwrap_or_default()));
-    let named = line.split([' ', ';', '&', '\n']).map(|word| if word == "make" { "Makefile" } else { word });
-    named
-        .take(100)
-        .filter(|word| !word.starts_with('/'))
-        .map(|word| read(&start.join(word)) + "\n")
-        .chain([line.clone()])
-        .collect()
-}
-
-/// Whether the command may start a tool that decides by modification times.
-pub(crate) fn compares_times(dir: &Path, job: &SubmitRequest) -> bool {
-    let text = scripts(dir, job);
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    lines
-        .flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"';&|/".contains(c)))
-        .any(|word| BUILD_TOOLS.contains(&word))
+    local::scripts::text(job, &|path| read(&dir.join(path)))
 }
 
 /// The text of [`proto::directory::ORDER_FILE`], if the job needs it. Other bundles must not depend on times.
-pub(super) fn order_of_times(surveyed: &DirSurvey, job: &SubmitRequest, is_committed: bool) -> Option<String> {
-    let paths =
-        || surveyed.manifest.files.iter().map(|file| file.path.as_str()).filter(|path| !path.starts_with(".fnode."));
+pub(super) fn order_of_times(dir: &Path, files: &Manifest, job: &SubmitRequest, is_committed: bool) -> Option<String> {
+    let paths = || files.files.iter().map(|file| file.path.as_str()).filter(|path| !path.starts_with(".fnode."));
     let has_rules = || paths().any(|path| ["akefile", ".mk", ".smk", ".ninja"].iter().any(|end| path.ends_with(end)));
-    if !(has_rules() && compares_times(&surveyed.dir, job)) {
+    if !(has_rules() && local::scripts::starts_build_tool(&scripts(dir, job))) {
         return None;
     }
     // A fresh clone has no products and an accidental order, and its colleagues want each other's results.
     if job.cache
         && is_committed
-        && let seen = blobs::seen_by_git(&surveyed.dir)
+        && let seen = blobs::seen_by_git(dir)
         && paths().all(|path| seen.contains(path))
     {
         return None;
     }
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
     for path in paths() {
-        groups
-            .entry(surveyed.dir.join(os_path(path)).metadata().and_then(|meta| meta.modified()).ok())
-            .or_default()
-            .push(path);
+        groups.entry(dir.join(os_path(path)).metadata().and_then(|meta| meta.modified()).ok()).or_default().push(path);
     }
     Some(proto::version::to_text(&Vec::from_iter(groups.into_values())))
 }

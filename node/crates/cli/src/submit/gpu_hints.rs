@@ -7,21 +7,18 @@ use api::submit::SubmitRequest;
 
 use super::desk::{read, scripts};
 use crate::client::Client;
-use crate::output::say;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 /// Maximum number of Python files that are read because the command or its scripts name them.
 const NAMED_MAX: usize = 20;
 
 /// `dir` is the submitted directory.
-pub(super) async fn warn(client: &mut Client, dir: &Path, job: &SubmitRequest) {
+pub(super) async fn find_in(client: &mut Client, dir: &Path, job: &SubmitRequest) -> Option<String> {
     let text = with_named_files(&dir.join(job.chdir.as_deref().unwrap_or_default()), &scripts(dir, job));
     let has_gpus = job.gpus > 0;
-    let Some(hint) = find(&text, has_gpus) else { return };
+    let hint = find(&text, has_gpus)?;
     // A hint is no reason to fail a submission.
-    if has_gpus || client.get::<Nodes>("/nodes").await.is_ok_and(|all| all.nodes.iter().any(|it| !it.gpus.is_empty())) {
-        say(&format!("fnode: warning: {hint}"));
-    }
+    (has_gpus || client.get::<Nodes>("/nodes").await.ok()?.nodes.iter().any(|it| !it.gpus.is_empty())).then_some(hint)
 }
 
 fn find(code: &str, has_gpus: bool) -> Option<String> {

@@ -1,32 +1,24 @@
 //! Warns about commands that would train alone on each node of a job, would never meet, or would meet another job.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use api::submit::SubmitRequest;
 
-use crate::output::say;
-
-/// Larger scripts are not searched.
-const SCRIPT_MAX: u64 = 1 << 20;
-
 /// `dir` is the submitted directory.
-pub(super) fn warn(dir: Option<&Path>, request: &SubmitRequest) {
-    let read = |word: &str| {
-        let is_script = |path: &PathBuf| path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() < SCRIPT_MAX);
-        std::fs::read_to_string(Some(Path::join(dir?, word)).filter(is_script)?).ok()
-    };
-    if request.engine.is_none() && !super::sbatch::is_batch(&request.command) {
-        let line = request.command.join(" ");
-        let scripts = |text: &str, ending: &str| -> String {
-            text.split_whitespace().filter(|word| word.ends_with(ending)).filter_map(read).collect()
-        };
-        let line = format!("{line}\n{}", scripts(&line, ".sh"));
-        let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
-        let slip = has_nodes.then(|| find(&line, &scripts(&line, ".py"), request.processes.is_some())).flatten();
-        if let Some(slip) = slip.or_else(|| find_fixed_port(&line)) {
-            say(&format!("fnode: warning: {slip}"));
-        }
+pub(super) fn find_in(dir: Option<&Path>, job: &SubmitRequest) -> Option<String> {
+    if job.engine.is_some() || super::sbatch::is_batch(&job.command) {
+        return None;
     }
+    let line = job.command.join(" ");
+    let line = format!("{line}\n{}", named_files(dir, &line, ".sh"));
+    let has_nodes = job.node_count.is_some_and(|count| count.max > 1);
+    let slip = has_nodes.then(|| find(&line, &named_files(dir, &line, ".py"), job.processes.is_some())).flatten();
+    slip.or_else(|| find_fixed_port(&line)).map(str::to_owned)
+}
+
+fn named_files(dir: Option<&Path>, text: &str, ending: &str) -> String {
+    let paths = text.split_whitespace().filter(|word| word.ends_with(ending));
+    paths.filter_map(|path| Some(super::desk::read(&dir?.join(path)))).collect()
 }
 
 /// The launcher of DeepSpeed ignores `MASTER_PORT`.

@@ -1,27 +1,32 @@
-//! `fnode submit`: creates the request from the arguments, sends the directory, and prints the response.
+//! `fnode submit`: creates the request from the arguments, prepares it, and prints the response. Start with
+//! `prepare.rs`, which all other ways to submit work call, too.
 
 pub(crate) mod active_environment;
 pub(crate) mod batches;
 pub(crate) mod bundle;
-pub(crate) mod bundle_warnings;
+mod bundle_warnings;
 pub(crate) mod cache;
-pub(crate) mod checkout;
-pub(crate) mod chosen_files;
-pub(crate) mod desk;
+pub(crate) mod changes;
+mod checkout;
+mod chosen_files;
+mod desk;
 pub(crate) mod directories;
-pub(crate) mod files;
+mod earlier_results;
 pub(crate) mod forecast;
 mod gpu_hints;
+mod hidden_files;
 mod launchers;
 mod own_installs;
 pub(crate) mod path_hints;
+pub(crate) mod prepare;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
-pub(crate) mod variables;
+mod variables;
 
 use std::path::Path;
 
-use proto::{ByteSize, GroupId};
+use local::package_files::PackageFiles;
+use proto::{ByteSize, GroupId, Manifest};
 use serde::Serialize;
 
 use super::args::SubmitArgs;
@@ -35,8 +40,9 @@ use crate::jobs::follow::LogStart;
 use crate::output::time::{counted, now_unix_ms};
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
-use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse};
+use api::submit::{CACHE_MODE, EnvironmentInfo, SubmitRequest, SubmitResponse};
 use bundle::Sent;
+use prepare::Work;
 
 /// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
 /// job.
@@ -106,39 +112,36 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
 
 /// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
 pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
-    let (mut request, sent) = prepare_job(client, args, is_quiet).await?;
-    if let Some(sent) = &sent {
-        chosen_files::check(args.dir(), &sent.files, &request, "the job")?;
-        variables::choose(args.dir(), Some(&sent.files), &mut request, false);
-    }
-    let response = post(client, "/jobs", &request, &request.id).await?;
-    Ok(submitted(response, sent.as_ref()))
+    let mut job = request(args)?;
+    let sent = prepare_job(client, &mut job, args.files(), Work::Job, is_quiet).await?;
+    Ok(submitted(post(client, "/jobs", &job, &job.id).await?, sent.as_ref()))
 }
 
-/// Sends the directory, and returns the request that would submit it. Sweeps use it for their trials.
+/// Prepares a job of [`request`]. Unlike other work, it may wait for jobs, and later commands find it by its directory.
 pub(crate) async fn prepare_job(
     client: &mut Client,
-    args: &SubmitArgs,
+    job: &mut SubmitRequest,
+    dir: Option<&Path>,
+    work: Work,
     is_quiet: bool,
-) -> Result<(SubmitRequest, Option<Sent>), CliError> {
-    let mut request = request(args)?;
-    request.check().map_err(CliError::Refused)?;
-    for dependency in &mut request.after {
+) -> Result<Option<Sent>, CliError> {
+    for dependency in &mut job.after {
         dependency.job = find_work(client, &dependency.job, "run=true").await?.id;
     }
-    if let Some(image) = &request.image {
-        super::image::make_ready(client, image, &request.project, is_quiet).await?;
-    }
-    launchers::warn(args.files(), &request);
-    let Some(dir) = args.files() else { return Ok((request, None)) };
-    let sent = files::send(client, dir, &mut request, is_quiet).await?;
-    slips::warn(dir, &request);
-    own_installs::warn(dir, &request);
-    gpu_hints::warn(client, dir, &request).await;
-    path_hints::warn(client, dir, &sent.files, &request).await;
-    directories::remember(&request.id, dir);
-    active_environment::SUBMITTED_DIR.get_or_init(|| dir.to_owned());
-    Ok((request, Some(sent)))
+    let sent = prepare::prepare(client, job, dir, work, is_quiet).await?;
+    dir.inspect(|dir| directories::remember(&job.id, dir));
+    Ok(sent)
+}
+
+/// Chooses the Python environment among the `files` of `dir`. Also returns a note about that choice.
+pub(crate) fn environment(
+    files: &Manifest,
+    dir: &Path,
+    job: &SubmitRequest,
+) -> Result<(Option<EnvironmentInfo>, Option<String>), CliError> {
+    let chosen = PackageFiles::of(files).for_job(job, &|path| std::fs::read(dir.join(path)).ok());
+    let (environment, note) = chosen.map_err(|error| CliError::usage(error.message, error.hint))?;
+    Ok((environment.as_ref().map(Into::into), note.filter(|_| job.image.is_none())))
 }
 
 /// Sends the request until there is a response. If the response of an earlier request was lost, the id shows that the
@@ -250,6 +253,7 @@ async fn finish(
     follow::wait_to_end(client, &ids, None, args.propagate, output).await
 }
 
+/// The job that the arguments describe, with its project and its parameters. It has no files yet.
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     if args.dry_run && args.sbatch.is_empty() {
         return Err(CliError::usage("only fnode submit on a node makes a dry run", "leave out --dry-run"));
@@ -268,12 +272,14 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     super::options::with_params(&args.options)?.apply(&mut request);
     request.set_umask(desk::umask());
     if args.is_run {
-        api::submit::Choices::edit(&mut request.env, |it| it.is_run = true);
+        crate::run::complete(&mut request)?;
     }
     // The cache mode of this process is inherited, unless `--env` sets another one.
     if let Some(mode) = std::env::var(CACHE_MODE).ok().filter(|mode| !mode.is_empty()) {
         request.env.entry(CACHE_MODE.to_owned()).or_insert(mode);
     }
+    // The node makes the same check, but only after the upload.
+    request.check().map_err(CliError::Refused)?;
     Ok(request)
 }
 

@@ -5,24 +5,21 @@ use std::path::Path;
 use api::submit::SubmitRequest;
 
 use super::desk::scripts;
-use crate::output::say;
 
 /// The usual options of pip and uv that take no value.
 const SWITCHES: [&str; 9] =
     ["-q", "--quiet", "-U", "--upgrade", "--user", "--pre", "--no-deps", "--no-cache-dir", "--isolated"];
 
 /// `dir` is the submitted directory.
-pub(super) fn warn(dir: &Path, job: &SubmitRequest) {
+pub(super) fn find_in(dir: &Path, job: &SubmitRequest) -> Option<String> {
     let has_ranks = job.node_count.is_some_and(|count| count.max > 1);
     let may_move = job.checkpoint.is_some() || job.retries > 0 || job.preemptible;
-    if (has_ranks || may_move || !job.array.is_empty())
-        && let Some(package) = find(&scripts(dir, job))
-    {
-        say(&format!(
-            "fnode: warning: the command installs {package} itself, so its version can differ between nodes and \
-             attempts; declare it in requirements.txt or pyproject.toml"
-        ));
-    }
+    let scripts = scripts(dir, job);
+    let package = find(&scripts).filter(|_| has_ranks || may_move || !job.array.is_empty())?;
+    Some(format!(
+        "the command installs {package} itself, so its version can differ between nodes and attempts; declare it in \
+         requirements.txt or pyproject.toml"
+    ))
 }
 
 fn find(scripts: &str) -> Option<&str> {

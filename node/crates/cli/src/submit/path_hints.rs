@@ -1,14 +1,17 @@
 //! Warns about arguments that name a path which the job will not have, or from which its results will not come back.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
+use api::job::JobDetails;
 use api::node::Nodes;
 use api::submit::SubmitRequest;
+use local::selection::words;
 use proto::Manifest;
 use proto::blob::path_text;
+use proto::version::is_within;
 
 use crate::client::Client;
-use crate::output::{clean, say};
 
 /// All machines have these.
 const OF_SYSTEM: [&str; 8] = ["/dev", "/proc", "/sys", "/bin", "/usr", "/etc", "/lib", "/var/opt/job"];
@@ -20,8 +23,8 @@ pub(crate) fn current_below(dir: &Path) -> Option<String> {
     here.strip_prefix(dir.canonicalize().ok()?).ok()?.to_str().filter(|below| !below.is_empty()).map(str::to_owned)
 }
 
-pub(super) async fn warn(client: &mut Client, dir: &Path, files: &Manifest, job: &SubmitRequest) {
-    let Ok(dir) = dir.canonicalize() else { return };
+pub(super) async fn find(client: &mut Client, dir: &Path, files: &Manifest, job: &SubmitRequest) -> Vec<String> {
+    let Ok(dir) = dir.canonicalize() else { return Vec::new() };
     let values =
         || job.command.iter().skip(1).filter_map(|word| word.rsplit('=').next()).filter(|value| !value.is_empty());
     let mut hints: Vec<String> = values().filter_map(|value| inside(&dir, files, job, value)).collect();
@@ -35,7 +38,30 @@ pub(super) async fn warn(client: &mut Client, dir: &Path, files: &Manifest, job:
     {
         hints.extend(of_machine);
     }
-    hints.iter().take(HINTS_MAX).for_each(|hint| say(&format!("fnode: warning: {}", clean(hint, &[]))));
+    hints.truncate(HINTS_MAX);
+    hints
+}
+
+/// Names a path in the command or the `log` of a failed job that `dir` had before, and that the job did not get.
+pub(super) async fn not_sent(client: &mut Client, dir: &Path, job: &JobDetails, log: &str) -> Option<String> {
+    let asked = super::changes::asked_for(job).ok()?;
+    let files = super::changes::manifest(client, &job.bundle.as_ref()?.manifest).await?;
+    let inputs = local::hidden_files::inputs(&asked);
+    let submitted = UNIX_EPOCH + Duration::from_millis(job.line.submitted_unix_ms);
+    let dir = dir.canonicalize().ok()?;
+    let start = dir.join(asked.chdir.as_deref().unwrap_or_default());
+    let text = format!("{} {log}", asked.command.join(" "));
+    words(&text).map(|word| word.trim_end_matches([':', '.'])).filter(|word| !word.starts_with('/')).find_map(|word| {
+        let full = start.join(word).canonicalize().ok()?;
+        let path = path_text(full.strip_prefix(&dir).ok()?);
+        let is_given = path.is_empty()
+            || files.get(&path).is_some()
+            || !files.below(&path).is_empty()
+            || inputs.iter().map(|input| &input.place).chain(&asked.writes).any(|place| is_within(&path, place));
+        (!is_given && full.metadata().ok()?.modified().ok()? < submitted).then(|| {
+            format!("the job did not get your {word}; see .fnodeignore and --files, or bring a result with --input JOB")
+        })
+    })
 }
 
 fn inside(dir: &Path, files: &Manifest, job: &SubmitRequest, value: &str) -> Option<String> {

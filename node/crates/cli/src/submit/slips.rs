@@ -1,21 +1,13 @@
 //! Warns about usual slips in the command of a job that the node cannot recognize, because the program does start.
 
-use std::io::Read as _;
 use std::path::Path;
 
-use crate::output::say;
-
-/// Only the beginning of a script is searched.
-const SCRIPT_MAX: u64 = 64 << 10;
-
 /// `dir` is the submitted directory.
-pub(crate) fn warn(dir: &Path, job: &api::submit::SubmitRequest) {
+pub(crate) fn find_in(dir: &Path, job: &api::submit::SubmitRequest) -> Option<String> {
     // From a subdirectory, or with an input there, `..` may be right.
     let may_lead_up = job.chdir.is_some() || job.inputs.iter().any(|input| input.place().starts_with("../"));
     let slip = find(&dir.join(job.chdir.as_deref().unwrap_or_default()), &job.command);
-    if let Some(slip) = slip.filter(|slip| !(may_lead_up && slip.contains("outside the submitted"))) {
-        say(&format!("fnode: warning: {slip}"));
-    }
+    slip.filter(|slip| !(may_lead_up && slip.contains("outside the submitted")))
 }
 
 fn find(dir: &Path, command: &[String]) -> Option<String> {
@@ -32,10 +24,7 @@ fn find(dir: &Path, command: &[String]) -> Option<String> {
     if let Some(path) = values.find(|value| value.starts_with("../") && dir.join(value).exists()) {
         return Some(format!("{path} is outside the submitted directory; submit a directory that contains it too"));
     }
-    let mut bytes = Vec::new();
-    let file = Some(dir.join(script)).filter(|path| path.is_file())?;
-    std::fs::File::open(file).ok()?.take(SCRIPT_MAX).read_to_end(&mut bytes).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = super::desk::read(&dir.join(script));
     let has_windows_ends = text.split('\n').next().is_some_and(|line| line.ends_with('\r'));
     if has_windows_ends && !is_python {
         return Some(format!("{script} has Windows line ends; convert it with: sed -i 's/\\r$//' {script}"));

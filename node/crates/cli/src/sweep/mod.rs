@@ -21,7 +21,8 @@ use super::exit::Exit;
 use super::output::{Printer, print_done, say, table};
 use crate::jobs::follow::{is_passing, reconnect};
 use crate::output::time::{ago, now_unix_ms};
-use crate::submit::files;
+use crate::submit::changes;
+use crate::submit::prepare::Work;
 use api::Done;
 use api::job::JobDetails;
 use api::levers::SweepChange;
@@ -138,8 +139,8 @@ async fn changed_trials(
     dir: Option<&std::path::Path>,
     output: Printer,
 ) -> Result<(Vec<String>, api::submit::SubmitRequest), CliError> {
-    let mut job = files::asked_for(&client.get::<JobDetails>(&format!("/jobs/{}", last_round(sweep))).await?)?;
-    Ok((files::change(client, &mut job, given, dir, output.is_json()).await?.words(), job))
+    let mut job = changes::asked_for(&client.get::<JobDetails>(&format!("/jobs/{}", last_round(sweep))).await?)?;
+    Ok((changes::change(client, &mut job, given, dir, Work::Sweep, output.is_json()).await?.words(), job))
 }
 
 async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> Result<Exit, CliError> {

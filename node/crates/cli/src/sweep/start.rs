@@ -14,6 +14,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::counted;
 use crate::output::{Printer, fields, say, table_as_titled};
+use crate::submit::prepare::Work;
 use crate::submit::{self, Submitted};
 use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
 use api::sweep_definition;
@@ -30,13 +31,12 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     let mut submission = SubmitArgs { dir: Some(args.dir.clone()), command, options, ..SubmitArgs::default() };
     submit::cache::add_default(&mut submission)?;
     let (definition, preview) = checked(&file, &mut submission, if args.dry_run { SAMPLES } else { 1 })?;
-    if args.dry_run && submission.options.value("cache").is_none() {
-        submit::request(&submission)?.check().map_err(CliError::Refused)?;
+    let mut job = submit::request(&submission)?;
+    if args.dry_run && !job.cache {
         return output.finish(&preview, preview_text);
     }
-    let (mut job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
-    submit::variables::choose(&args.dir, sent.as_ref().map(|it| &it.files), &mut job, false);
-    submit::files::leave_out_definition(&mut job, Some(&args.dir), &args.file);
+    submit::cache::leave_out_definition(&mut job, submission.files(), &args.file);
+    let sent = submit::prepare_job(&mut client, &mut job, submission.files(), Work::Sweep, output.is_json()).await?;
     if args.dry_run {
         let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };
         return submit::forecast::finish(client, &request, (&preview, preview_text(&preview)), output).await;

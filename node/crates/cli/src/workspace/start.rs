@@ -1,5 +1,7 @@
 //! `fnode workspace start`: combines the options with those that the workspace has, waits, and opens it.
 
+use std::path::Path;
+
 use api::error::ErrorCode;
 use api::options::Options;
 use api::submit::{EnvironmentRuleOption, SubmitRequest};
@@ -14,7 +16,8 @@ use crate::exit::Exit;
 use crate::named_user;
 use crate::output::{Printer, say};
 use crate::project::{self, ALL_SOURCES, Source};
-use crate::submit::{bundle, files};
+use crate::submit::changes;
+use crate::submit::prepare::{Work, prepare};
 
 #[derive(Serialize)]
 struct Started {
@@ -56,26 +59,25 @@ pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output:
 
 /// The job of the workspace so far, or a new one, with the options that were given.
 async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
-    let (mut job, dir) = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
-        Err(error) if error.has_code(ErrorCode::NotFound) => (new_job(args)?, args.dir.as_deref()),
+    let mut job = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
+        Err(error) if error.has_code(ErrorCode::NotFound) => {
+            let mut job = new_job(args)?;
+            args.options.apply(&mut job);
+            let sent = prepare(client, &mut job, args.dir.as_deref(), Work::Workspace, output.is_json()).await?;
+            args.dir.iter().zip(sent).for_each(|(dir, sent)| name_missing_repository(dir, &sent.files));
+            job
+        }
         existing => {
-            if let Some(dir) = args.dir.as_ref().filter(|_| existing.is_ok() && !output.is_json()) {
+            let earlier = existing?.request;
+            if let Some(dir) = args.dir.as_ref().filter(|_| !output.is_json()) {
                 say(&format!("fnode: workspace {} keeps its files; {} is not copied again", args.name, dir.display()));
             }
-            (existing?.request, None)
+            let mut job = earlier.clone();
+            changes::change(client, &mut job, &args.options, None, Work::Workspace, output.is_json()).await?;
+            // The same command opens a workspace that runs.
+            if Options::of(&job) == Options::of(&earlier) { earlier } else { job }
         }
     };
-    let earlier = job.clone();
-    files::change(client, &mut job, &args.options, None, output.is_json()).await?;
-    if let Some(dir) = dir {
-        let sent =
-            bundle::send_with_repositories(client, dir, files::active(dir, &mut job)?.as_ref(), output.is_json())
-                .await?;
-        job.set_files(sent.answer.manifest, files::environment(&sent.packages, dir, &job, output.is_json())?, None);
-    } else if Options::of(&job) == Options::of(&earlier) {
-        // The same command opens a workspace that runs.
-        job = earlier;
-    }
     if args.node.is_some() {
         job.nodes = args.node.iter().filter(|_| args.only_there).cloned().collect();
     }
@@ -84,6 +86,15 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
     }
     job.check_files().map_err(CliError::Refused)?;
     Ok(job)
+}
+
+fn name_missing_repository(dir: &Path, files: &proto::Manifest) {
+    let full = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let git = full.ancestors().map(|above| above.join(".git")).find(|git| git.exists());
+    if let Some(git) = git.filter(|_| files.get(".git/HEAD").is_none()) {
+        let (git, dir) = (git.display(), dir.display());
+        say(&format!("fnode: the repository of {git} is not copied with {dir}; use git clone in the workspace"));
+    }
 }
 
 fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {

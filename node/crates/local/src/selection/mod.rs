@@ -18,7 +18,7 @@ const OF_PROJECT: [&str; 6] = ["pyproject.toml", "uv.lock", "poetry.lock", "setu
 const GENERATED: [&str; 2] = [".fnode.", "foundations_function-"];
 
 /// Gives the text at a path. It is empty if the file is missing or large.
-type ReadText<'a> = &'a dyn Fn(&str) -> String;
+pub type ReadText<'a> = &'a dyn Fn(&str) -> String;
 
 pub struct Selection<'a> {
     /// The files that the job gets. Those of which it gets only some keys are still whole.

@@ -4,11 +4,15 @@
 mod files;
 mod plans;
 pub(crate) mod ports;
+mod preparations;
 mod runs;
 
 use api::Done;
 use api::blob::{BlobResponse, BundleResponse};
-use api::submit::laptop::{BundleListing, ClientRunRequest, LabPorts, PlanRequest, PlanResponse, TrackRequest};
+use api::submit::laptop::{
+    BundleListing, ClientRunRequest, LabPorts, PlanRequest, PlanResponse, PreparationRequest, PreparationResponse,
+    TrackRequest,
+};
 use api::track::RunResponse;
 use axum::http::Method as M;
 use proto::codec::BODY_MAX;
@@ -26,6 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(M::POST, "/laptop/plans", AnyUser, "Read the options and configuration files of a submission, without submitting it", plans::answer).takes::<PlanRequest>().at_most(PLAN_MAX).gives::<PlanResponse>(),
         Route::new(M::POST, "/laptop/blobs", AnyUser, "Store a blob and get its content id", files::blob).takes_bytes(usize::MAX).gives::<BlobResponse>(),
         Route::new(M::POST, "/laptop/bundles", AnyUser, "Register a bundle from a list of files, and get the ids of its missing files", files::bundle).takes::<BundleListing>().at_most(BODY_MAX).gives::<BundleResponse>(),
+        Route::new(M::POST, "/laptop/preparations", AnyUser, "Learn which variables and files a job should get, and what its user must know", preparations::answer).takes::<PreparationRequest>().at_most(PLAN_MAX).gives::<PreparationResponse>(),
         Route::new(M::POST, "/laptop/runs", AnyUser, "Track a script that runs on a machine without a node as a job", runs::begin).takes::<ClientRunRequest>().gives::<RunResponse>(),
         Route::new(M::POST, "/jobs/{id}/track", JobUser, "Add metrics, parameters and artifacts to such a job, or end it", runs::track).takes::<TrackRequest>().gives::<Done>(),
     ]

@@ -66,9 +66,16 @@ async fn repetition(node: &NodeHandle, failed: JobId) -> Option<JobId> {
     (is_same && id.group > failed.group && (old.array == new.array || new.contains(id.member))).then_some(id)
 }
 
-/// Names the values of `--input` that are known to be incomplete.
+/// Names the values of `--input` that are known to be incomplete, and a save among the files that a rerun keeps.
+/// A job with new files got that warning from its preparation.
 pub(super) async fn warnings(node: &NodeHandle, spec: &GroupSpec) -> Vec<String> {
     let mut warnings = Vec::new();
+    let keeps_files = Choices::of(&spec.env).files_unix_ms.is_some() && spec.options.resume.is_none();
+    if let Some(bundle) = spec.bundle.filter(|_| keeps_files && spec.options.checkpoint.is_some())
+        && let Ok(files) = node.replication().fetch_manifest(bundle.manifest).await
+    {
+        warnings.extend(local::saves::submitted_save(&spec.options, &files, &Default::default()));
+    }
     for (job, _) in spec.options.job_inputs.iter().flatten() {
         let Some((theirs, has_failed)) = outcome(node, *job).await else { continue };
         let whole = Choices::of(&theirs.env).repairs.filter(|_| job.member == Member::Only);

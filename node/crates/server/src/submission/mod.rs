@@ -24,6 +24,7 @@ use exec::environment::{is_conda_file, needs_project};
 use proto::blob::{FileKind, os_path};
 use proto::capacity::UnmetRequirement;
 use proto::checkpoint::moves::ancestors;
+use proto::checkpoint::parts::{SEPARATE, has_separate_directories};
 use proto::explain::Explanation;
 use proto::feature::{CONDA_LABEL, Feature, user_labels};
 use proto::job::{BundleRef, GroupSpec, Trigger};
@@ -296,6 +297,7 @@ pub(crate) async fn accept(
     let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
     let of_script =
         [Choices::of(&spec.env).notes, earlier::warnings(node, &spec).await, crate::params::warnings(&spec)].concat();
+    let of_directories = directories_warning(&spec);
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
     let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };
@@ -328,10 +330,18 @@ pub(crate) async fn accept(
             .into_iter()
             .chain(of_cache)
             .chain(of_script)
+            .chain(of_directories)
             .collect::<Vec<_>>()
             .join(". Also, "),
         explanation: explanation.filter(|explanation| explanation.state == JobStatus::Queued),
     }))
+}
+
+/// Warning for a job on several nodes whose user has not said whether these share a directory.
+fn directories_warning(spec: &GroupSpec) -> Option<String> {
+    let hint = "With --separate-directories, the Trainer needs save_on_each_node to load its best model";
+    (has_separate_directories(spec) && !Choices::of(&spec.env).has_separate_directories)
+        .then(|| format!("{SEPARATE}. {hint}"))
 }
 
 /// Whether no node is known to have the data. Nodes only look for a path after they have heard of a job that needs

@@ -18,7 +18,7 @@ const AS_DATASET: &str = "add the data with fnode dataset add and use --dataset,
 const USUAL_MOUNTS: [&str; 8] = ["data", "datasets", "scratch", "nfs", "gpfs", "lustre", "shared", "Users"];
 /// The files that are searched for paths, and the maximum of their number and of each size.
 const SEARCHED: [&str; 8] = [".py", ".sh", ".R", ".jl", ".yaml", ".yml", ".toml", ".json"];
-const SEARCHED_MAX: (usize, u64) = (500, 256 << 10);
+const SEARCHED_MAX: (usize, u64) = (500, 1 << 20);
 
 /// Replaces the bundle of a request by the part that its `files` and its `writes` leave.
 pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Result<(), ApiError> {
@@ -43,7 +43,7 @@ pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Re
 }
 
 /// Empty if the file is missing or large.
-fn text_of(node: &NodeHandle, files: &Manifest, path: &str) -> String {
+pub(crate) fn text_of(node: &NodeHandle, files: &Manifest, path: &str) -> String {
     let Some(&FileKind::File { content, .. }) = files.get(path).map(|it| &it.kind) else { return String::new() };
     String::from_utf8_lossy(&node.blobs().read_small(content, SEARCHED_MAX.1).unwrap_or_default()).into_owned()
 }

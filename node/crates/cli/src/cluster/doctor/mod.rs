@@ -21,7 +21,7 @@ use crate::jobs::follow::interruptible;
 use crate::options::of_values;
 use crate::output::{Printer, say};
 use crate::project::{self, Source};
-use crate::submit::prepare_job;
+use crate::submit::prepare::{Work, prepare};
 use probes::{ProbeResult, Probes, finding};
 
 /// What the checks of one node have found.
@@ -61,7 +61,9 @@ async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Re
     let dir =
         args.dir.clone().unwrap_or_else(|| if options.has("packages") { ".".into() } else { empty.path().into() });
     let args = SubmitArgs { dir: Some(dir), command: vec!["true".to_owned()], options, ..SubmitArgs::default() };
-    Ok(prepare_job(client, &args, output.is_json()).await?.0)
+    let mut job = crate::submit::request(&args)?;
+    prepare(client, &mut job, args.files(), Work::Job, output.is_json()).await?;
+    Ok(job)
 }
 
 async fn check_all(probes: &Probes, nodes: &[NodeStatus]) -> Result<Vec<Finding>, CliError> {

@@ -38,7 +38,7 @@ pub(super) fn write(place: &Path, path: &str, file: &FetchedFile) {
     };
 }
 
-fn read(place: &Path, path: &str) -> Option<FetchedFile> {
+pub(super) fn read(place: &Path, path: &str) -> Option<FetchedFile> {
     let (of_path, file): ([u8; 4], FetchedFile) = codec::decode_body(&attribute(place, ATTRIBUTE)?).ok()?;
     (of_path == key(path) && place.symlink_metadata().ok()?.size() == size_of(file.kind.as_ref())).then_some(file)
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use proto::blob::{FileKind, os_path, path_text};
 use proto::directory::{EntryWriter, LocalEntry, has_same_content};
-use proto::{ContentId, codec};
+use proto::{ContentId, Manifest, codec};
 use serde::{Deserialize, Serialize};
 
 use super::{Merge, marks};
@@ -60,13 +60,35 @@ pub(super) fn size_of(kind: Option<&FileKind>) -> u64 {
 pub(crate) fn fetched_from(file: &Path) -> Option<String> {
     let file = file.canonicalize().ok()?;
     let known = file.ancestors().skip(1).filter_map(|root| {
-        let mut record = FetchRecord::read(&mut File::open(cache_file(root).with_extension(ENDING)).ok()?)?;
+        let mut record = FetchRecord::of(root)?;
         record.files.remove(&path_text(file.strip_prefix(root).ok()?))
     });
     known.max_by_key(|it| it.order).map(|it| it.job.replace('.', "/"))
 }
 
+/// The `files` of `dir` that still are as the user or a colleague has fetched them, each with its job.
+pub(crate) fn fetched_among(dir: &Path, files: &Manifest) -> BTreeMap<String, String> {
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let records: Vec<_> =
+        dir.ancestors().filter_map(|root| Some((dir.strip_prefix(root).ok()?, FetchRecord::of(root)?))).collect();
+    let mut fetched = BTreeMap::new();
+    for file in &files.files {
+        let path = os_path(&file.path);
+        let mark = marks::read(&dir.join(&path), &file.path);
+        let recorded = records.iter().filter_map(|(below, record)| record.get(&path_text(&below.join(&path))));
+        let known = recorded.chain(&mark).filter(|known| known.is(Some(&file.kind))).max_by_key(|known| known.order);
+        fetched.extend(known.map(|known| (file.path.clone(), known.start_of_id())));
+    }
+    fetched
+}
+
 impl FetchedFile {
+    /// Commands take the start of an id, and the tag is its end. An id starts with the time of its submission.
+    fn start_of_id(&self) -> String {
+        let index = self.job.split_once('.').map(|(_, index)| format!("/{index}")).unwrap_or_default();
+        format!("{:08x}-{:04x}{index}", self.order.1 >> 16, self.order.1 & 0xffff)
+    }
+
     /// Whether nobody has changed it, if its place now has `local`.
     pub(super) fn is(&self, local: Option<&FileKind>) -> bool {
         self.kind.as_ref().zip(local).is_some_and(|(fetched, local)| has_same_content(fetched, local))
@@ -98,6 +120,10 @@ impl FetchRecord {
         let _ = file.lock();
         let known = Self::read(&mut file);
         Self { file: Some(file), ..known.unwrap_or_default() }
+    }
+
+    fn of(root: &Path) -> Option<Self> {
+        Self::read(&mut File::open(cache_file(root).with_extension(ENDING)).ok()?)
     }
 
     fn read(file: &mut File) -> Option<Self> {

@@ -15,6 +15,7 @@ use proto::sharing::BATCH_COMMAND;
 pub(crate) use proto::sharing::is_batch;
 use serde::Serialize;
 
+use super::prepare::Work;
 use crate::args::SubmitArgs;
 use crate::client::Client;
 use crate::error::{CliError, plain};
@@ -68,7 +69,6 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
     let (report, is_dry_run) = (apply(&mut args)?, std::mem::take(&mut args.dry_run));
     if let Some(report) = report {
         let request = super::request(&args)?;
-        request.check().map_err(CliError::Refused)?;
         if !is_dry_run || request.cache {
             say(&format!("fnode: {}", report.summary()));
         }
@@ -78,11 +78,8 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
         }
     }
     if is_dry_run {
-        let (mut job, sent) = super::prepare_job(&mut client, &args, output.is_json()).await?;
-        super::variables::choose(args.dir(), sent.as_ref().map(|it| &it.files), &mut job, args.is_run);
-        if args.is_run {
-            crate::run::complete(&mut job)?;
-        }
+        let mut job = super::request(&args)?;
+        super::prepare_job(&mut client, &mut job, args.files(), Work::Job, output.is_json()).await?;
         let preview = (serde_json::json!({ "request": job }), "nothing was submitted".to_owned());
         let request = api::forecast::ForecastRequest { job: Some(job), ..Default::default() };
         return super::forecast::finish(client, &request, preview, output).await;

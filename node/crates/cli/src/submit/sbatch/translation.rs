@@ -245,7 +245,9 @@ impl Translation {
     fn add_exports(&mut self, value: &str) {
         for item in value.split(',').filter(|item| !item.is_empty()) {
             match item.to_uppercase().as_str() {
-                "ALL" => self.warnings.push("--export=ALL passes no variables; list them, or use --env".to_owned()),
+                "ALL" => self.warnings.push(
+                    "--export=ALL passes only the variables that the files name; list others, or use --env".to_owned(),
+                ),
                 "NONE" | "NIL" => {}
                 _ => self.option("env", item),
             }

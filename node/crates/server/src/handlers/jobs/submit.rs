@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 
 use daemon::NodeHandle;
 use proto::Member;
-use proto::checkpoint::parts::{SEPARATE, has_separate_directories};
 use proto::checkpoint::paths::WHOLE;
 use proto::job::{Checkpoint, IndexRanges};
 
@@ -36,46 +35,7 @@ pub(crate) async fn submit(
     if let Some(id) = repeats::request_id().filter(|_| request.id.is_empty()) {
         request.id = id.to_string();
     }
-    let mut response = submission::submit(&node, &caller, &request).await?;
-    if request.checkpoint.is_some() || request.node_count.is_some() {
-        let given = Vec::from_iter(request.checkpoint.iter().chain(&request.more_checkpoints).map(String::as_str));
-        warn_about_saves(&node, &given, &mut response.0).await;
-    }
-    Ok(response)
-}
-
-/// Adds what a user should know about the directory in which the accepted job saves.
-async fn warn_about_saves(node: &NodeHandle, given: &[&str], response: &mut SubmitResponse) {
-    let group = response.id.parse::<proto::JobId>().ok().and_then(|id| node.group(id.group).ok().flatten());
-    let Some(spec) = group.and_then(|group| group.submitted).map(|it| it.spec) else { return };
-    let mut warnings = vec![std::mem::take(&mut response.warning)];
-    if let Some(bundle) = spec.bundle.filter(|_| spec.options.checkpoint.is_some() && spec.options.resume.is_none())
-        && let Ok(files) = node.replication().fetch_manifest(bundle.manifest).await
-        && let Some(path) = spec.options.submitted_save(&files)
-    {
-        let what = format!("the submitted directory already has a checkpoint ({path})");
-        warnings
-            .push(format!("{what}, from which the job may continue; to start anew, leave it out with .fnodeignore"));
-    }
-    let has_ending = |path: &str| {
-        std::path::Path::new(path)
-            .extension()
-            .is_some_and(|it| it.as_encoded_bytes().iter().all(u8::is_ascii_alphabetic))
-    };
-    for (path, _) in spec
-        .options
-        .saved_paths()
-        .filter(|&(path, is_directory)| is_directory && has_ending(path) && given.contains(&path))
-    {
-        warnings.push(format!("{path} is taken for a directory; if it is a file, use --checkpoint . instead"));
-    }
-    if has_separate_directories(&spec) && !Choices::of(&spec.env).has_separate_directories {
-        warnings.push(format!(
-            "{SEPARATE}. With --separate-directories, the Trainer needs save_on_each_node to load its best model"
-        ));
-    }
-    warnings.retain(|text| !text.is_empty());
-    response.warning = warnings.join(". Also, ");
+    submission::submit(&node, &caller, &request).await
 }
 
 /// Tells the workers of the rerun `spec` which Python and packages the job `id` had.
@@ -181,7 +141,6 @@ pub(crate) async fn rerun(
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
-    warn_about_saves(&node, &[], &mut response.0).await;
     Ok(response)
 }
 

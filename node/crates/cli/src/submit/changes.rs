@@ -1,0 +1,91 @@
+//! Changes earlier work: a rerun, another round of a sweep, a schedule, a service or a workspace. With a directory, the
+//! work goes through the [preparation](super::prepare) again. Without one, it keeps its files and its variables.
+
+use std::path::Path;
+
+use api::job::JobDetails;
+use api::options::Options;
+use api::submit::{Choices, Packages, SubmitRequest};
+use http_body_util::BodyExt as _;
+use local::package_files::PackageFiles;
+use proto::Manifest;
+
+use super::prepare::{Work, prepare};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::options::{note_replaced, of_values, of_words, with_params};
+
+/// What was asked for a job, as far as new files depend on it.
+pub(crate) fn asked_for(job: &JobDetails) -> Result<SubmitRequest, CliError> {
+    let bundle = job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default();
+    let mut asked = SubmitRequest { bundle, command: job.line.command.clone(), ..of_words(&job.options)?.request() };
+    if asked.packages() == Packages::Automatic && job.environment.is_some() {
+        asked.choose_packages(Packages::Automatic);
+    }
+    Ok(asked)
+}
+
+/// Merges the given options and the files of `dir` into `job`. Returns the options with which the node gets the same.
+pub(crate) async fn change(
+    client: &mut Client,
+    job: &mut SubmitRequest,
+    given: &Options,
+    dir: Option<&Path>,
+    work: Work,
+    is_quiet: bool,
+) -> Result<Options, CliError> {
+    let mut given = with_params(given)?;
+    if dir.is_none() && given.value("git").is_some() && !Choices::of(&job.env).has_git {
+        return Err(CliError::usage("--git needs new files", "give the directory too, as with --fresh"));
+    }
+    if let Some(dir) = dir
+        && !given.has("no-env packages active-env")
+        && ignored_its_packages(client, job, dir).await == Some(true)
+    {
+        given = given.then(&of_values([("no-env", "true")])?);
+    }
+    note_replaced(job, &given);
+    given.apply(job);
+    let Some(dir) = dir else {
+        if let Some(image) = given.value("image") {
+            crate::image::make_ready(client, image, &job.project, is_quiet).await?;
+        }
+        return Ok(given);
+    };
+    super::variables::name_kept(dir, job, &given);
+    let before = Options::of(job).words();
+    prepare(client, job, Some(dir), work, is_quiet).await?;
+    let mut added = Options::of(job).words();
+    added.retain(|word| !before.contains(word) && (word.starts_with("--env=") || word.starts_with("--python=")));
+    Ok(given.then(&of_words(&added)?))
+}
+
+/// Earlier releases did not store `--no-env`. Their work had it if its files list packages and it has no environment.
+async fn ignored_its_packages(client: &mut Client, job: &SubmitRequest, dir: &Path) -> Option<bool> {
+    if job.bundle.is_empty()
+        || job.environment.is_some()
+        || job.image.is_some()
+        || Choices::of(&job.env).packages.is_some()
+    {
+        return None;
+    }
+    let files = manifest(client, &job.bundle).await?;
+    let found = super::environment(&files, dir, job).ok()?.0?;
+    let text = blob(client, &found.content).await?;
+    Some(
+        PackageFiles::of(&files)
+            .for_job(job, &|path| Some(if path == Path::new(&found.path) { text.to_vec() } else { Vec::new() }))
+            .ok()?
+            .0
+            .is_some(),
+    )
+}
+
+pub(super) async fn manifest(client: &mut Client, id: &str) -> Option<Manifest> {
+    proto::codec::decode(&blob(client, id).await?).ok()
+}
+
+async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {
+    let response = client.open(&format!("/blobs/{id}")).await;
+    Some(response.ok()?.into_body().collect().await.ok()?.to_bytes())
+}

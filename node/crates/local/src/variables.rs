@@ -1,0 +1,137 @@
+//! Which variables of the user's shell a job may read: those that one of its source files names, and those of numerical
+//! libraries. This needs only their names, so a node answers it for laptops, too.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::path::Path;
+
+use api::submit::{SubmitRequest, check_variable};
+use proto::blob::FileKind;
+use proto::directory::is_in_repository;
+use proto::job_options::secret_parts;
+use proto::reuse::is_source;
+use proto::{ContentId, Manifest, ManifestFile};
+
+use crate::scripts;
+use crate::selection::ReadText;
+
+/// Variables that describe a machine, a terminal or a process. A name that ends with `_` is a prefix.
+const OF_MACHINE: &str = "PATH HOME USER USERNAME LOGNAME SHELL SHLVL PWD OLDPWD TMPDIR TMP TEMP TERM TERM_ COLORTERM \
+    COLUMNS LINES LANG LANGUAGE LC_ TZ DISPLAY HOSTNAME EDITOR VISUAL BROWSER PAGER LESS MAIL TMUX TMUX_ CI NO_COLOR \
+    CONTAINER SESSION_MANAGER DESKTOP_SESSION COMMAND_MODE HTTP_PROXY HTTPS_PROXY NO_PROXY VIRTUAL_ENV LD_ XDG_ SSH_ \
+    CONDA_ SLURM_ CUDA_HOME CUDA_VISIBLE_DEVICES HF_HOME TORCH_HOME NCCL_VERSION WANDB_SERVICE PYTHONUNBUFFERED \
+    FOUNDATIONS_ FNODE_ OS PUBLIC USERPROFILE APPDATA LOCALAPPDATA NUMBER_OF_PROCESSORS PROCESSOR_";
+/// Variables that a node sets for the resources of one job. If that job submits another one, they do not fit.
+const OF_NODE: &str = "OMP_NUM_THREADS NUMBA_NUM_THREADS RAYON_NUM_THREADS POLARS_MAX_THREADS LOKY_MAX_CPU_COUNT \
+    TF_NUM_INTRAOP_THREADS TF_FORCE_GPU_ALLOW_GROWTH XLA_CLIENT_MEM_FRACTION XLA_PYTHON_CLIENT_MEM_FRACTION \
+    TORCHINDUCTOR_CACHE_DIR TORCH_EXTENSIONS_DIR TORCH_ELASTIC_ TORCHELASTIC_ MASTER_ PET_ RANK LOCAL_RANK NODE_RANK \
+    WORLD_SIZE LOCAL_WORLD_SIZE JAX_COORDINATOR_ADDRESS NCCL_ GLOO_ CUDA_DEVICE_ORDER NVIDIA_VISIBLE_DEVICES HIP_ HSA_ \
+    ZE_ HF_ MLFLOW_TRACKING_ LAB_ PORT UV_ PIP_ APPTAINER_ SINGULARITY_ DASK_ RAY_ SUBMITIT_";
+/// Variables that libraries read, and that change a result or let it work at all.
+const OF_LIBRARIES: &str = "PYTHONPATH PYTHONHASHSEED OMP_ KMP_ MKL_ OPENBLAS_ NUMEXPR_ NUMBA_ DNNL_ ONEDNN_ CUBLAS_ CUDNN_ NCCL_ \
+    GLOO_ CUDA_LAUNCH_BLOCKING CUDA_DEVICE_MAX_CONNECTIONS CUDA_MODULE_LOADING NVIDIA_TF32_OVERRIDE HSA_OVERRIDE_GFX_VERSION \
+    PYTORCH_ TORCH_ TORCHDYNAMO_ TORCHINDUCTOR_ TRITON_ ACCELERATE_ DS_ NVTE_ VLLM_ JAX_ XLA_ TF_DETERMINISTIC_OPS TF_CUDNN_ \
+    TF_ENABLE_ TF_USE_ TF_XLA_ TF_FORCE_ TF_NUM_ TF_CPP_ KERAS_BACKEND MUJOCO_GL PYOPENGL_PLATFORM TOKENIZERS_PARALLELISM \
+    DVC_NO_ANALYTICS YOLO_OFFLINE DO_NOT_TRACK HF_HUB_DISABLE_TELEMETRY WANDB_ HYDRA_ MPLBACKEND HF_HUB_OFFLINE \
+    HF_DATASETS_OFFLINE TRANSFORMERS_OFFLINE";
+/// The built-in rules of make read these.
+const OF_MAKE: &str = "CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS LDLIBS MAKEFLAGS";
+/// All colleagues can read the variables of a job, so nothing is passed that might be a credential.
+const PRIVATE: [&str; 9] = ["KEY", "TOKEN", "SECRET", "PASS", "PW", "AUTH", "CRED", "COOKIE", "PIN"];
+/// These name the devices of one machine, and another node may lack them.
+const OF_DEVICES: [&str; 3] = ["_IFNAME", "_IB_HCA", "_NET_DEVICES"];
+/// Most files without an ending are data, so only the shallowest of them are searched.
+const WITHOUT_ENDING_MAX: usize = 2_000;
+
+/// Searches the files of jobs for the variables of one shell. It reads each file once, also for many steps.
+pub struct VariableSearch {
+    names: Vec<String>,
+    /// The [`spellings`] of all names.
+    wanted: HashSet<String>,
+    found: HashMap<ContentId, BTreeSet<String>>,
+}
+
+impl VariableSearch {
+    #[must_use]
+    pub fn new(mut names: Vec<String>) -> Self {
+        let is_in_job = names.iter().any(|name| name == "FNODE_ATTEMPT");
+        names.retain(|name| is_of_user(name) && !(is_in_job && is_listed(OF_NODE, name)));
+        let wanted = names.iter().flat_map(|name| spellings(name)).collect();
+        Self { names, wanted, found: HashMap::new() }
+    }
+
+    /// The variables that a job with these `files` may read, and that it does not have yet.
+    pub fn missing(&mut self, job: &SubmitRequest, files: &Manifest, read: ReadText<'_>) -> Vec<String> {
+        let scripts = scripts::text(job, read);
+        let is_build = scripts::starts_build_tool(&scripts);
+        let mut mentioned = mentions(&scripts, &self.wanted);
+        for file in sources(files) {
+            let FileKind::File { content, .. } = file.kind else { continue };
+            let found = self.found.entry(content).or_insert_with(|| mentions(&read(&file.path), &self.wanted));
+            mentioned.extend(found.iter().cloned());
+        }
+        let mut missing = self.names.clone();
+        missing.retain(|name| !job.env.contains_key(name) && job.secrets.iter().all(|it| secret_parts(it).0 != name));
+        missing.retain(|name| {
+            is_named(name, &mentioned) || is_listed(OF_LIBRARIES, name) || (is_build && is_listed(OF_MAKE, name))
+        });
+        missing
+    }
+}
+
+/// Whether a variable can be a setting of the user's work.
+#[must_use]
+pub fn is_of_user(name: &str) -> bool {
+    check_variable(name).is_ok() && name.contains(char::is_alphabetic) && !is_listed(OF_MACHINE, &name.to_uppercase())
+}
+
+/// Whether a variable is only named, whatever its value is.
+#[must_use]
+pub fn has_private_name(name: &str) -> bool {
+    let name = name.to_uppercase().replace("TOKENIZER", "");
+    PRIVATE.iter().chain(&OF_DEVICES).any(|part| name.contains(part))
+}
+
+/// The parts of a text that can be names.
+pub fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+fn is_listed(list: &str, name: &str) -> bool {
+    list.split(' ').any(|entry| entry == name || (entry.ends_with('_') && name.starts_with(entry)))
+}
+
+/// Each way to cut a name into a prefix such as `HP_`, and the rest.
+fn cuts(name: &str) -> impl Iterator<Item = (&str, &str)> {
+    name.match_indices('_').filter(|(at, _)| *at > 1).map(|(at, _)| name.split_at(at + 1))
+}
+
+/// The words in capitals that [`is_named`] asks for.
+fn spellings(name: &str) -> impl Iterator<Item = String> {
+    let parts = name.split("__").chain([name]);
+    parts.flat_map(|part| cuts(part).flat_map(<[&str; 2]>::from).chain([part])).map(str::to_ascii_uppercase)
+}
+
+/// Whether code with these `words` may read a variable. It can collect several by their prefix, as with `HP_`. Libraries
+/// for settings ignore the letter case, and read `APP_DB__HOST` for the prefix `app_` and the fields `db` and `host`.
+fn is_named(name: &str, words: &BTreeSet<String>) -> bool {
+    let has = |part: &str| words.iter().any(|word| word.eq_ignore_ascii_case(part));
+    has(name)
+        || cuts(name).any(|(prefix, _)| words.contains(prefix))
+        || name.split("__").all(|part| has(part) || cuts(part).any(|(prefix, field)| has(prefix) && has(field)))
+}
+
+/// The words of a text that are `wanted`, in their own letter case.
+fn mentions(text: &str, wanted: &HashSet<String>) -> BTreeSet<String> {
+    let capitals = text.to_ascii_uppercase();
+    let found = words(text).zip(words(&capitals)).filter(|(_, in_capitals)| wanted.contains(*in_capitals));
+    found.map(|(word, _)| word.to_owned()).collect()
+}
+
+fn sources(files: &Manifest) -> Vec<&ManifestFile> {
+    let all = files.files.iter().filter(|file| is_source(file) && !file.path.starts_with(".fnode."));
+    let (mut sources, mut others): (Vec<_>, Vec<_>) = all.partition(|it| Path::new(&it.path).extension().is_some());
+    others.retain(|file| !is_in_repository(&file.path));
+    others.sort_by_cached_key(|file| file.path.matches('/').count());
+    sources.extend(others.into_iter().take(WITHOUT_ENDING_MAX));
+    sources
+}

@@ -1,0 +1,88 @@
+//! Applies the rules for variables, earlier results and hidden files to the bundle of a laptop. They are those of
+//! `cli/src/submit/prepare.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::submit::laptop::{PreparationRequest, PreparationResponse};
+use axum::Json;
+use daemon::NodeHandle;
+use local::hidden_files::{self, JobInput};
+use local::saves::{self, Fetched};
+use local::selection::Selection;
+use local::variables::{VariableSearch, has_private_name};
+use proto::blob::FileKind;
+use proto::job_options::JobOptions;
+use proto::{Manifest, ManifestFile};
+
+use crate::auth::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::lookup::{job_id, job_records};
+use crate::submission::{bundle_of, reuse::text_of};
+
+pub(super) async fn answer(
+    node: NodeHandle,
+    ValidJson(request): ValidJson<PreparationRequest>,
+) -> ApiResult<PreparationResponse> {
+    let PreparationRequest { job, is_sweep, variables, fetched } = request;
+    let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
+    let mut fetched = Fetched { files: fetched, ..Fetched::default() };
+    for origin in BTreeSet::from_iter(fetched.files.values()) {
+        fetched.options.extend(options_of(&node, origin).await.map(|options| (origin.clone(), options)));
+    }
+    let mut warnings = Vec::new();
+    for input in hidden_files::inputs(&job) {
+        warnings.extend(compare(&node, &all, &input).await);
+    }
+    blocking(move || {
+        let read = |path: &str| text_of(&node, &all, path);
+        let chosen = Selection::of(all.clone(), &job, &read)?.files;
+        let mut files = chosen.clone();
+        if is_sweep || !job.array.is_empty() {
+            warnings.extend(saves::leave_out(&job, &mut files, &fetched));
+        }
+        warnings.extend(saves::warnings(&job, &files, &fetched));
+        let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
+        let missing = VariableSearch::new(variables).missing(&job, &files, &read);
+        let (private_variables, variables) = missing.into_iter().partition(|name| has_private_name(name));
+        let left_out = left_out.collect();
+        Ok::<_, ApiError>(Json(PreparationResponse { variables, private_variables, left_out, warnings }))
+    })
+    .await
+}
+
+/// `None` if the job was deleted, or belongs to another cluster.
+async fn options_of(node: &NodeHandle, job: &str) -> Option<JobOptions> {
+    let (group, _) = job_records(node, job_id(node, job).await.ok()?).await.ok()?;
+    Some(JobOptions::clone(&group.submitted?.spec.options))
+}
+
+async fn compare(node: &NodeHandle, files: &Manifest, input: &JobInput) -> Option<String> {
+    let below = files.below(&input.place).iter();
+    let own: Vec<ManifestFile> = below
+        .map(|file| ManifestFile { path: file.path[input.place.len() + 1..].to_owned(), ..file.clone() })
+        .collect();
+    if own.is_empty() {
+        return None;
+    }
+    // The submission reports an input that does not exist.
+    input.difference(&own, &contents(node, input).await.ok()?)
+}
+
+/// The content id of each file of an input.
+async fn contents(node: &NodeHandle, input: &JobInput) -> Result<BTreeMap<String, String>, ApiError> {
+    let reference = input.reference.clone();
+    let Some(kind) = input.kind else {
+        let outputs = crate::handlers::blobs::output_files(node.clone(), Path(reference)).await;
+        let files = outputs.map(|outputs| outputs.0.files).unwrap_or_default();
+        return Ok(files.into_iter().map(|file| (file.path, file.content)).collect());
+    };
+    let request = api::version::InputRequest { kind: kind.into(), reference, ..Default::default() };
+    let version = crate::versions::resolve_input(node, &request).await?.input.manifest;
+    let mut contents = BTreeMap::new();
+    for file in node.replication().fetch_manifest(version).await?.files {
+        if let FileKind::File { content, .. } = file.kind {
+            contents.insert(file.path, content.to_string());
+        }
+    }
+    Ok(contents)
+}
