@@ -540,7 +540,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *random_faults(tier >= THOROUGH),
         *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead", "clocks", "restarts", "sick_node", "builds", "problems"]),
         *power_cuts(),
-        *modules_of("node/tests/here", "fnode run", ["by_hand", "days", "habits", "run", "packages", "steps", "inputs"]),
+        *modules_of("node/tests/here", "fnode run", ["by_hand", "days", "habits", "run", "packages", "steps", "inputs", "entrances", "preparation"]),
         *system_tests(),
         *web_tests(),
         *client_tests(tier >= THOROUGH),

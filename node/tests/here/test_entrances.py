@@ -1,0 +1,207 @@
+"""A seeded project and shell go through every way to start work. The oracle is the same command by hand.
+
+Each job must see the same files, variables and parameters, or its submission must name the difference.
+FNODE_TEST_SEEDS=200 tries the seeds 0 to 199, and FNODE_TEST_SEEDS=17-17 one of them.
+"""
+
+import json
+import os
+import pathlib
+import random
+import re
+import tempfile
+
+import desk_case
+from desk_case import ROOT, until
+from entrances import ENTRANCES, Submitter
+
+import tiers  # isort: skip
+
+# These look like entrances, and start no work with the files of a user.
+NO_ENTRANCES = {
+    "fnode doctor": "its jobs are probes",
+    "fnode pool add": "its variables are those of nodes",
+    "node/sdk/foundations/_executor/arguments.py": "it stores a dataset",
+    "node/sdk/foundations/_laptop/hub.py": "its job only downloads a model",
+    "node/sdk/foundations/optuna/_distribute.py": "it submits what _sweeps/shipping.py has prepared",
+}
+PROBE = """
+import argparse, importlib.util, json, os, pathlib, socket, time
+
+parser = argparse.ArgumentParser()
+parser.add_argument("--rate", type=float)
+parser.add_argument("--report", default=os.environ["REPORT"])
+parser.add_argument("--stay")
+given = parser.parse_args()
+if not given.report and not given.stay:
+    raise SystemExit(1)
+files = [path for path in pathlib.Path().rglob("*") if path.is_file() and not path.parts[0].startswith(".")]
+params = os.environ.get("FNODE_PARAMS_FILE")
+seen = {
+    "files": {str(path): [path.read_text(), bool(path.stat().st_mode & 0o100)] for path in files},
+    "variables": dict(os.environ, PYTHONPATH=bool(importlib.util.find_spec("own_helper"))),
+    "rates": [given.rate, *([json.load(open(params))["rate"]] if params else [])],
+}
+report = pathlib.Path(REPORTS, (given.report or "earlier") + ".part")
+report.write_text(json.dumps(seen))
+report.rename(report.with_suffix(".json"))
+if given.stay:
+    listener = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
+    time.sleep(600)
+"""
+# The name of a variable, its value, and the text by which a program reads it. Libraries read those without a text.
+HARMLESS = [
+    ("DROPOUT", "0.9", "os.environ['DROPOUT']"),
+    ("LEARNING_RATE", "3e-4", "class Settings: learning_rate: float"),
+    ("Warmup_Steps", "100", "getenv('WARMUP_STEPS')"),
+    ("HP_DEPTH", "3", "name.startswith('HP_')"),
+    ("TUNE_WIDTH", "a b='c'", "env_prefix = 'tune_'; width: str"),
+    ("MODEL__LAYERS", "4", "model: Model; layers: int"),
+    ("NO_AUGMENTING", "", "'NO_AUGMENTING' in os.environ"),
+    ("LOADER", "pin_memory=true,max_tokens=5", "$LOADER"),
+    ("MKL_CBWR", "AUTO", ""),
+    ("PYTHONHASHSEED", "7", ""),
+]
+PRIVATE = [
+    ("HUB_TOKEN", "made-up-1", "hub_token: str"),
+    ("DB_DSN", "host=db user=ada password=made-up-2", "$DB_DSN"),
+    ("ODBC_CONNECTION", "Server=db;Pwd=made-up-3", "odbc_connection"),
+    ("DB_URL", "postgres://ada:made-up-4@db", "$DB_URL"),
+    ("STORE", '{"apiKey": "made-up-5"}', "$STORE"),
+    ("HEADER", "Bearer made-up-6", "$HEADER"),
+    ("SCRATCH_PLACE", "/made-up-7/ada", "$SCRATCH_PLACE"),
+    ("WANDB_API_KEY", "made-up-8", ""),
+]
+
+
+def seeds():
+    first, _, last = os.environ.get("FNODE_TEST_SEEDS", "10" if tiers.IS_THOROUGH else "2").partition("-")
+    return range(int(first), int(last) + 1) if last else range(int(first))
+
+
+class Experiment:
+    """A project in which its user has worked before, and the shell of that user."""
+
+    def __init__(self, case, seed):
+        chance = random.Random(seed)
+        self.case, self.seed, self.rate = case, seed, chance.choice([0.5, 0.03, 0.7])
+        self.directory = case.project = pathlib.Path(tempfile.mkdtemp(prefix="project", dir=case.lab.base))
+        self.add_files(chance)
+        self.add_variables(chance)
+        self.add_dataset(chance)
+        self.has_checkpoint = chance.random() < 0.7
+        # Both of the first two seeds have a save, because the gate tries only these.
+        self.has_save = seed < 2 or chance.random() < 0.7
+        if self.has_save:
+            self.add_save()
+
+    def add_files(self, chance):
+        probe = f"REPORTS = {str(self.case.lab.shared)!r}\n{PROBE}"
+        files = {"probe.py": probe, "batch.sh": '#!/bin/sh\nexec "$@"\n', "lib/own_helper.py": ""}
+        for number in range(chance.randrange(6)):
+            files[chance.choice(["", "conf/", "a b/ü/"]) + f"file{number}.txt"] = str(chance.random())
+        self.case.write({**files, ".fnodeignore": "definition.*\n"})
+        (self.directory / chance.choice(sorted(files))).chmod(0o755)
+
+    def add_variables(self, chance):
+        harmless, private = chance.sample(HARMLESS, 5), chance.sample(PRIVATE, 4)
+        for number, (_, _, text) in enumerate(harmless + private):
+            self.case.write({chance.choice([f"use{number}.py", f"conf/use{number}.yaml", f"bin/use{number}"]): f"# {text}\n"})
+        self.private = {name for name, _, _ in private}
+        self.shell = {name: value for name, value, _ in harmless + private}
+        self.shell["PYTHONPATH"] = chance.choice([None, "lib", str(self.directory / "lib")])
+        self.case.write({"names.py": "# f'unrelated_{number}'"})
+        self.shell["UNRELATED_TO_ALL"] = "1"
+        self.changed = harmless[0][0]
+        self.earlier_shell = {**self.shell, self.changed: "1", harmless[1][0]: None}
+
+    def add_dataset(self, chance):
+        self.dataset = chance.choice([None, f"rows{self.seed}", f"rows{self.seed}"])
+        self.is_edited = bool(self.dataset) and chance.random() < 0.6
+        if self.dataset:
+            self.case.write({"data/rows.csv": "morning"})
+            self.case.lab.run("desk", "dataset", "add", self.dataset, self.directory / "data")
+        if self.is_edited:
+            self.case.write({chance.choice(["data/rows.csv", "data/more.csv"]): "noon"})
+
+    def add_save(self):
+        """The command line and the laptop each have their own record of fetches."""
+        words = "run", "--cpus=0.1", "--checkpoint=outputs", "--", "sh", "-c", "echo 0.1 > outputs/state"
+        self.case.fnode(*words)
+        self.case.lab.run("desk", *words, cwd=self.directory)
+
+
+class Entrances(desk_case.DeskCase):
+    is_laptop = True
+
+    def report(self, name):
+        path = self.lab.shared / f"{name}.json"
+        until(path.exists, f"the report of {name}")
+        seen = json.loads(path.read_text())
+        seen["files"].pop("foundations_job_parameters.json", None)
+        return seen
+
+    def test_every_job_is_as_by_hand_or_its_submission_names_the_difference(self):
+        for seed in seeds():
+            experiment = Experiment(self, seed)
+            command = ["python3", "probe.py", "--rate", str(experiment.rate)]
+            self.lab.execute(command, {**experiment.shell, "REPORT": f"hand-{seed}"}, cwd=self.project).check_returncode()
+            by_hand = self.report(f"hand-{seed}")
+            for entrance in random.Random(seed).sample(ENTRANCES, len(ENTRANCES)):
+                user = Submitter(self, experiment, entrance)
+                with self.subTest(seed=seed, entrance=entrance.__name__):
+                    entrance(user)
+                    seen = self.report(user.name)
+                    self.compare_files(entrance, user, by_hand["files"], seen["files"])
+                    self.compare_variables(entrance, user, by_hand["variables"], seen["variables"])
+                    self.assertEqual(set(seen["rates"]), {experiment.rate})
+                for words in user.cleanups:
+                    self.lab.call("desk", *words)
+
+    def compare_files(self, entrance, user, by_hand, seen):
+        experiment, expected = user.experiment, dict(by_hand)
+        if experiment.has_save and entrance.is_many:
+            del expected["outputs/state"]
+            self.assertRegex(user.said, r"without the checkpoint in outputs, which was fetched from job [0-9a-f]{8}-")
+        elif experiment.has_save and "checkpoint" in user.keys:
+            self.assertRegex(user.said, r"checkpoint \(outputs/state\) of job [0-9a-f]{8}-.*--files '!/outputs'")
+        else:
+            self.assertNotRegex(user.said, "a checkpoint|the checkpoint in")
+        if experiment.is_edited and "dataset" in user.keys:
+            expected = {path: file for path, file in expected.items() if not path.startswith("data/")}
+            expected["data/rows.csv"] = ["morning", False]
+            self.assertRegex(user.said, r"hides your data/(rows|more).csv")
+        else:
+            self.assertNotIn("hides your", user.said)
+        self.assertEqual(seen, expected)
+
+    def compare_variables(self, entrance, user, by_hand, seen):
+        experiment = user.experiment
+        self.assertNotIn("made-up", json.dumps(seen) + user.said)
+        self.assertNotIn("UNRELATED_TO_ALL", seen)
+        for name in experiment.shell.keys() - {"UNRELATED_TO_ALL"}:
+            if name in experiment.private:
+                self.assertRegex(user.said, f"does not get your .*{name}")
+            elif name == experiment.changed and entrance.is_change:
+                self.assertRegex(user.said, f"keeps its earlier .*{name}")
+            else:
+                self.assertEqual(seen.get(name), by_hand[name], name)
+                if "schedule" in user.name and name != "PYTHONPATH":
+                    self.assertRegex(user.said, f"(?s)\nvariables .*{name}")
+
+    def commands_that_start_work(self, *words):
+        text = self.lab.run("desk", *words, "--help")
+        if re.search(r"^ +--env <|^Usage: .*\[DIR\].*COMMAND|^Usage: fnode pipeline run", text, re.MULTILINE):
+            yield " ".join(["fnode", *words])
+        listed = text.partition("Commands:\n")[2].partition("\nOptions:")[0]
+        for name in set(re.findall(r"^  ([a-z][a-z-]*)  ", listed, re.MULTILINE)) - {"help"}:
+            yield from self.commands_that_start_work(*words, name)
+
+    def test_no_entrance_is_missing(self):
+        found = set(self.commands_that_start_work())
+        submits = r"""request\("(submit|prepare)"|POST["'], (path)?["'`]/(jobs|sweeps|jobs/[^/]*/rerun)["'`], (?!request\.)"""
+        for path in [*ROOT.glob("node/sdk/foundations*/**/*.py"), *ROOT.glob("node/web/src/**/*.js")]:
+            if re.search(submits, path.read_text()):
+                found.add(str(path.relative_to(ROOT)))
+        covered = {name for entrance in ENTRANCES for name in entrance.covers}
+        self.assertEqual(found, covered | NO_ENTRANCES.keys(), "add a function for it to entrances.py")

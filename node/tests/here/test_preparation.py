@@ -1,0 +1,91 @@
+"""The rules for earlier results, variables and files that the comparison in `test_entrances.py` does not generate."""
+
+import json
+import re
+
+import desk_case
+
+SAVES = "mkdir -p outputs/final; echo 1 > outputs/final/weights; echo 2 > prepared"
+
+
+class Anywhere:
+    def files_of_array(self, *options, arguments=()):
+        command = ["sh", "-c", "find . -type f ! -name code | sort", "sh", *arguments]
+        done = self.fnode("submit", "-q", "--wait", "--array=1", *options, "--", *command)
+        return self.fnode("logs", done.stdout.strip() + "/1").stdout.split(), done.stderr
+
+    def test_an_array_gets_a_fetched_checkpoint_only_if_its_user_asks_for_it(self):
+        self.write({"code": ""})
+        self.sh(SAVES, "--checkpoint=outputs")
+        everything = ["./outputs/final/weights", "./prepared"]
+        files, said = self.files_of_array(arguments=["--output=outputs"])
+        self.assertEqual(files, ["./prepared"])
+        self.assertEqual(self.files_of_array(*re.search(r"add (--input) (\S+)", said).groups())[0], everything)
+        self.assertEqual(self.files_of_array("--files=outputs", "--files=prepared")[0], everything)
+        files, said = self.files_of_array(arguments=["outputs/final"])
+        self.assertEqual(files, everything)
+        self.assertIn("each job gets outputs/final/weights", said)
+
+    def test_an_array_keeps_a_save_that_was_made_by_hand_and_names_it(self):
+        self.write({"code": ""})
+        self.sh(SAVES, "--checkpoint=outputs")
+        self.write({"outputs/final/weights": "by hand"})
+        files, said = self.files_of_array("--checkpoint=outputs")
+        self.assertIn("./outputs/final/weights", files)
+        self.assertIn("already has a checkpoint (outputs/final/weights), from", said)
+
+    def test_a_run_says_whose_save_it_gets_and_how_to_start_without_it(self):
+        self.write({"code": ""})
+        count = "echo step >> outputs/steps; wc -l < outputs/steps"
+        self.sh(count, "--checkpoint=outputs", "--name=first")
+        done = self.sh(count, "--checkpoint=outputs")
+        job, pattern = re.search(r"of job (\S+), .* add --files '(.*)'", done.stderr).groups()
+        self.assertEqual((done.stdout, json.loads(self.fnode("--json", "show", job).stdout)["name"]), ("2\n", "first"))
+        done = self.sh(count, "--checkpoint=outputs", "--files", pattern)
+        self.assertEqual((done.stdout, self.read("outputs/steps")), ("1\n", "step\n"))
+        self.assertNotIn("warning", done.stderr)
+
+    def test_second_versions_are_not_sent(self):
+        copies = ["model.fnode-0a1b2c3d", "out.fnode-0a1b2c3d.7-2/model", "asked.fnode-0a1b2c3d"]
+        self.write({**dict.fromkeys([*copies, "notes.fnode-tutorial"], ""), ".fnodeignore": "!asked.*"})
+        self.assertEqual(self.fnode("run", "ls").stdout.split(), ["asked.fnode-0a1b2c3d", "notes.fnode-tutorial"])
+
+    def test_the_outputs_of_a_job_name_the_file_that_they_hide(self):
+        self.write({"code": ""})
+        job = self.fnode("submit", "-q", "--wait", "--", "sh", "-c", "echo 1 > rows").stdout.strip()
+        for text, is_named in ("1\n", False), ("2\n", True):
+            self.write({"data/rows": text})
+            self.assertEqual("hides your data/rows" in self.sh("true", f"--input=data={job}").stderr, is_named)
+
+
+class OnLaptop(Anywhere, desk_case.DeskCase):
+    is_laptop = True
+
+
+class WithNode(Anywhere, desk_case.DeskCase):
+    def test_a_dataset_names_an_edited_file_that_is_not_sent(self):
+        self.write({"data/rows.csv": "morning", "load.sh": "cat data/rows.csv", ".fnodeignore": "data"})
+        self.fnode("dataset", "add", "rows", "data")
+        words = "run", "--dataset=data=rows", "--files=load.sh", "sh", "load.sh"
+        self.assertNotIn("warning", self.fnode(*words).stderr)
+        self.write({"data/rows.csv": "noon"})
+        (warning,) = re.findall("warning: .*", self.fnode(*words).stderr)
+        self.assertIn("the dataset rows hides your data/rows.csv", warning)
+
+    def test_a_failed_job_names_a_directory_that_it_did_not_get(self):
+        self.write({"outputs/final/weights": "", "load.sh": "ls outputs/final", ".fnodeignore": "outputs/"})
+        for command in ["test", "-d", "outputs/final"], ["sh", "load.sh"]:
+            self.assertIn("did not get your outputs/final;", self.fnode("run", *command, code=1 + (command[0] == "sh")).stderr)
+        self.assertNotIn("did not get", self.fnode("run", "true", "outputs/final").stderr)
+        self.assertNotIn("did not get", self.sh("mkdir made; touch made/log; exit 1", code=1).stderr)
+
+    def test_a_sweep_leaves_out_what_a_colleague_has_fetched(self):
+        self.write({"code": ""})
+        self.sh(SAVES, "--checkpoint=outputs", XDG_CACHE_HOME=self.lab.base / "colleague")
+        self.assertEqual(self.files_of_array()[0], ["./prepared"])
+
+    def test_a_job_does_not_pass_on_what_its_node_has_set(self):
+        self.write({"code": ""})
+        done = self.sh("MKL_CBWR=AUTO $FNODE_BIN submit -q --no-bundle --cpus=0.1 -- true")
+        self.assertNotIn("warning", done.stdout + done.stderr)
+        self.assertEqual(json.loads(self.fnode("--json", "show", done.stdout.split()[-1]).stdout)["env"], {"MKL_CBWR": "AUTO"})
