@@ -76,6 +76,25 @@ class Clocks(OutageCase):
         self.lab.start("c")
         self.check_changes_take_effect("c", token)
 
+    def test_a_clock_that_is_ahead_deletes_no_valid_token(self):
+        self.start("abc", network=False)
+        self.lab.run("a", "user", "add", "bob")
+        token = self.lab.json("a", "token", "create", "laptop", "--user", "bob")["token"]
+        self.lab.run("a", "token", "create", "brief", "--ttl", "1s")
+        self.restart("b", "+400d")
+        self.lab.run("b", "token", "create", "other")
+        until(lambda: sorted(it["name"] for it in self.lab.json("a", "token", "list")["tokens"]) == ["laptop", "other"])
+        self.assertIn("bob", self.lab.run("a", "whoami", variables={"FNODE_TOKEN": token}))
+
+    def test_the_last_job_is_the_newest_if_only_the_clock_of_the_client_is_behind(self):
+        self.start("a", network=False)
+        first = self.submit_on("a", "first")
+        self.lab.clocks["a"] = "-400d"
+        second = self.submit_on("a", "second")
+        self.lab.clocks.clear()
+        self.assertLess(second, first)
+        self.assertEqual([job["id"] for job in self.lab.json("a", "jobs")["jobs"]], [second, first])
+
     def test_the_last_job_is_the_newest_after_a_clock_was_ahead(self):
         self.check_order_after("+400d")
 

@@ -23,6 +23,8 @@ use crate::spawn::lock;
 /// The collection with the [`NodeRules`] that differ from the defaults, by the id of the node.
 const RULES: Collection<NodeRules> = Collection::json("storage/rules");
 const STATUS_MAX: Duration = Duration::from_secs(10);
+/// Maximum time for which a request waits for the clocks of the other members.
+const AGREED_MAX: Duration = Duration::from_secs(2);
 /// Time for which other nodes come first after repairs have failed here.
 const FAILING_FOR: Duration = Duration::from_secs(600);
 
@@ -144,6 +146,14 @@ impl FileKeeper {
         }
         let me = roster.iter().position(|entry| entry.node == self.context.me);
         Ok(Members { roster, statuses, disks: Disks::new(all, copies, millis(self.config.repair_after), now), me })
+    }
+
+    /// The time that most members have. `None` if they disagree, or do not answer soon. Nothing may be deleted for its
+    /// age by the clock of one node.
+    pub async fn agreed_unix_ms(self: &Arc<Self>) -> Option<u64> {
+        let members = tokio::time::timeout(AGREED_MAX, self.members()).await.ok()?;
+        let disks = members.inspect_err(|error| tracing::debug!(%error, "cannot compare the clocks")).ok()?.disks;
+        disks.is_time_agreed.then_some(disks.now_unix_ms)
     }
 
     /// With how far its clock is ahead.

@@ -114,8 +114,10 @@ async fn add(
         return Err(ErrorBody::new(ErrorCode::Conflict, jobs.join(", and "), hint).into());
     }
     let ended = policy.bookings.iter().filter(|(other, it)| it.until_unix_ms <= now && *other != name);
-    let events = ended.map(|(other, _)| unset(Key::Booking(other))).chain([set(Key::Booking(name), &booking)]);
-    edit.write(events.collect()).await?;
+    let ended = ended.map(|(other, it)| (Key::Booking(other), it.until_unix_ms));
+    let mut events = super::delete_ended(&node, ended.collect()).await;
+    events.push(set(Key::Booking(name), &booking));
+    edit.write(events).await?;
     let added = details(name, &booking, &running, &names);
     let nodes: Vec<&str> = added.nodes.iter().map(|node| node.name.as_str()).collect();
     note_lever(&format!("{name}: for {} {}, on {}", added.holder(), period(&booking, &clock), nodes.join(", ")));

@@ -35,6 +35,16 @@ pub(crate) async fn record_founder(node: &NodeHandle, account: &str) {
     }
 }
 
+/// The events that delete what has ended. `candidates` has what has ended by the clock of this node, with the time of
+/// its end. That clock may be wrong, so the other nodes must agree.
+async fn delete_ended(node: &NodeHandle, candidates: Vec<(Key<'_>, u64)>) -> Vec<Event> {
+    if candidates.is_empty() {
+        return Vec::new();
+    }
+    let Some(now_unix_ms) = node.keeper().agreed_unix_ms().await else { return Vec::new() };
+    candidates.into_iter().filter(|(_, end_unix_ms)| *end_unix_ms <= now_unix_ms).map(|(key, _)| unset(key)).collect()
+}
+
 /// A change of the policy.
 struct Edit<'a> {
     node: &'a NodeHandle,

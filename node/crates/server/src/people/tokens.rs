@@ -12,7 +12,7 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::people::{AccessError, Actor, Key, TOKEN_PREFIX, Token, token_hash};
 
 use super::users::is_added;
-use super::{Edit, check_count, check_text, set, unset};
+use super::{Edit, check_count, check_text, delete_ended, set, unset};
 use crate::auth::blocking::blocking;
 use crate::auth::rights::tokens::{id_of, token_of};
 use crate::auth::rights::{Level, Rights, note_target};
@@ -60,7 +60,8 @@ pub(crate) async fn create(
     check_count(valid.len(), TOKENS_MAX, "tokens")?;
     let secret = format!("{TOKEN_PREFIX}{}", proto::ContentId(rand::random()));
     let hash = token_hash(&secret);
-    let mut events: Vec<_> = expired.into_iter().map(|(hash, _)| unset(Key::Token(hash))).collect();
+    let expired = expired.into_iter().map(|(hash, known)| (Key::Token(hash), known.expires_unix_ms));
+    let mut events = delete_ended(&node, expired.collect()).await;
     events.push(set(Key::Token(&hash), &token));
     edit.write(events).await?;
     rights.note_project(token.project.as_deref().unwrap_or_default());

@@ -35,7 +35,20 @@ pub(crate) async fn submit(
     if let Some(id) = repeats::request_id().filter(|_| request.id.is_empty()) {
         request.id = id.to_string();
     }
-    submission::submit(&node, &caller, &request).await
+    let is_dated_back = request.id.parse().is_ok_and(is_dated_back);
+    let response = submission::submit(&node, &caller, &request).await?;
+    if let Some(group) = response.id.parse().ok().filter(|_| is_dated_back)
+        && let Err(error) = node.write(proto::newest::ordering(group)).await
+    {
+        tracing::warn!(%error, %group, "cannot move a job with an old id to the top of the lists");
+    }
+    Ok(response)
+}
+
+/// Whether the client has made the id with a clock that is behind, or before a long upload. The core cannot decide this,
+/// because the node itself gives old times to the later groups of sweeps and pipelines.
+fn is_dated_back(id: proto::GroupId) -> bool {
+    proto::Hlc::at(daemon::unix_ms()).is_in_future(id.unix_ms())
 }
 
 /// Tells the workers of the rerun `spec` which Python and packages the job `id` had.
