@@ -34,6 +34,24 @@ class Names(OutageCase):
         self.assertRegex(label, r"v1-\w{4}")
         self.assertEqual(bob.json("workspace", "show", "notes")["request"]["inputs"][0]["reference"], f"data@{label}")
 
+    def test_a_job_gets_its_own_version_by_the_label_that_it_was_told(self):
+        self.start("ab")
+        script = """until [ -e "$1/add" ]; do sleep 0.2; done; echo own > w; fnode model add net w; touch "$1/added"
+            until [ -e "$1/healed" ]; do sleep 0.2; done; fnode model get net@v1 --to "$1/got" """
+        job = self.submit("fit", "--node", "b", script=script)
+        until(lambda: self.job("fit")["state"] == "running")
+        ada = self.lab.colleague("ada", "a")
+        with self.unplugged("b"):
+            until(lambda: all(self.lab.alive(node) == [node] for node in "ab"))
+            ada.write("w", "other\n")
+            ada.run("model", "add", "net", "w")
+            (self.lab.shared / "add").touch()
+            until((self.lab.shared / "added").exists)
+        until(lambda: "during an outage" in self.lab.run("b", "model", "list"))
+        (self.lab.shared / "healed").touch()
+        self.lab.run("b", "wait", job)
+        self.assertEqual((self.lab.shared / "got/w").read_text(), "own\n")
+
     def test_a_copy_that_is_still_running_on_its_return_takes_no_alias(self):
         self.start(lost_after="5s")
         script = """until [ -e "$1/go-$FNODE_NODE" ]; do sleep 0.2; done; echo $FNODE_NODE > w

@@ -23,13 +23,14 @@ use daemon::versions::{Polled, Relation, lineage_events};
 use daemon::{NodeError, NodeHandle};
 use proto::blob::FileKind;
 use proto::version::{
-    AssetKind, History, Input, Pattern, Reference, Version, VersionError, check_paths, collection, inputs, is_within,
-    set_inputs,
+    AssetKind, History, Input, Pattern, Reference, Selector, Version, VersionError, check_paths, collection, inputs,
+    is_within, set_inputs,
 };
 use proto::{GroupId, GroupSpec, JobId, Manifest, ManifestFile, codec};
 
 use crate::API_PREFIX;
 use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::ApiError;
@@ -108,9 +109,10 @@ impl Found {
 
     async fn of_cluster(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
         let (reference, versions) = (Reference::parse(kind, text)?, node.versions().clone());
-        let name = reference.name.clone();
+        let (name, selector) = (reference.name.clone(), reference.selector.clone());
         check_readable(node, kind, &name)?;
         let (history, version) = blocking(move || versions.find(kind, &reference)).await?;
+        let version = own_version(&history, &selector).cloned().unwrap_or(version);
         Ok(Self { kind, name, history, version })
     }
 
@@ -129,6 +131,17 @@ impl Found {
     fn info(&self) -> VersionInfo {
         describe::version_info(&self.history, &self.version)
     }
+}
+
+/// The version that the calling job has added under the label in `selector`. After a partition, that label may belong to
+/// an older version of the other side, but the job still means its own.
+fn own_version<'a>(history: &'a History, selector: &Selector) -> Option<&'a Version> {
+    let (Selector::Label(label), Caller::Job(job)) = (selector, &rights::current()?.caller) else { return None };
+    let job = job.id.to_string();
+    let is_own = |version: &&Version| version.job == job && *label == format!("v{}", version.number);
+    let mut own = history.versions().iter().filter(is_own);
+    // Two copies of the job have used the number, so the label decides.
+    own.next().filter(|_| own.next().is_none())
 }
 
 /// The number of models of a project that are in the registry of MLflow. Blocks.
