@@ -19,10 +19,10 @@ class SickNode(OutageCase):
 
         return next(filter(is_runner, self.lab.processes("b")))
 
-    def limit_open_files(self, process):
-        """The process cannot get a descriptor beyond those that it has."""
+    def limit_open_files(self, process, spare=0):
+        """The process can get only `spare` descriptors beyond those that it has."""
         used = {int(name) for name in os.listdir(f"/proc/{process}/fd")}
-        first_free = min(set(range(len(used) + 1)) - used)
+        first_free = sorted(set(range(len(used) + spare + 1)) - used)[spare]
         resource.prlimit(process, resource.RLIMIT_NOFILE, (first_free, resource.prlimit(process, resource.RLIMIT_NOFILE)[1]))
 
     def assert_no_job_fails(self):
@@ -68,6 +68,20 @@ class SickNode(OutageCase):
         self.limit_open_files(self.lab.api("b")["pid"])
         self.addCleanup(self.lab.end_processes, "b")
         self.assert_no_job_fails()
+
+    def test_its_daemon_tells_a_caller_that_it_lacks_open_files(self):
+        daemon = self.lab.api("b")["pid"]
+        limits = resource.prlimit(daemon, resource.RLIMIT_NOFILE)
+        self.addCleanup(resource.prlimit, daemon, resource.RLIMIT_NOFILE, limits)
+
+        def answer(command):
+            self.limit_open_files(daemon, spare=1)
+            done = self.lab.call("b", command)
+            self.assertNotRegex(done.stdout + done.stderr, "started by a job|it does not run")
+            return "out of open files" in done.stdout + done.stderr
+
+        until(lambda: answer("jobs"))
+        until(lambda: answer("doctor"))
 
     def test_its_disk_for_jobs_is_not_writable(self):
         jobs, on_b = self.lab.home("b") / "jobs", self.lab.inside("b")

@@ -103,8 +103,8 @@ pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Re
 pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Printer) -> Result<Exit, CliError> {
     let home = client.home().to_owned();
     let mut client = client.with_any_version();
-    let info = client.get::<NodeInfo>("/node").await.ok();
-    let daemon_pid = info.as_ref().map(|info| info.pid);
+    let info = client.get::<NodeInfo>("/node").await;
+    let daemon_pid = info.as_ref().ok().map(|info| info.pid);
     let running = daemon_pid.is_some();
     let (port, used) = if running {
         // The daemon may have been started with options, which this command does not have.
@@ -115,7 +115,11 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
         (settings.port, settings.shown.clone())
     };
     let is_on = |name: &str| used.iter().any(|setting| setting.name == name && setting.value == "true");
-    let machine = crate::doctor::Context::new(&home, port, running);
+    let machine = crate::doctor::Context::new(
+        &home,
+        port,
+        running || info.as_ref().is_err_and(crate::doctor::cluster::is_from_daemon),
+    );
     let checks = crate::doctor::checks(&crate::doctor::Context {
         mdns: is_on("mdns"),
         dial_only: is_on("dial_only"),

@@ -6,23 +6,34 @@ use api::node::{NodeInfo, NodeStatus, PresenceState};
 use api::{Finding, Verdict};
 use local::home::Home;
 
+use crate::error::CliError;
 use crate::output::serde_text;
 
 /// Says that the node of this data directory does not run, or that its cluster rejects it.
-pub(crate) fn daemon(home: &Path, info: Option<&NodeInfo>) -> Option<Finding> {
+pub(crate) fn daemon(home: &Path, info: Result<&NodeInfo, &CliError>) -> Option<Finding> {
     let (verdict, text, remedy) = match info {
-        Some(info) => {
+        Ok(info) => {
             let (text, remedy) = info.rejected.as_ref()?.split_once("; ")?;
             (Verdict::Bad, text.to_owned(), remedy.to_owned())
         }
-        None if Home::new(home).identity().exists() => (
+        Err(error) if is_from_daemon(error) => {
+            let line = error.to_string();
+            let (text, remedy) = line.split_once("; ").unwrap_or((&line, "see its log"));
+            (Verdict::Bad, text.to_owned(), remedy.to_owned())
+        }
+        Err(_) if Home::new(home).identity().exists() => (
             Verdict::Warning,
             "it does not run, so the other nodes were not checked".to_owned(),
             "run fnode start; if nobody has stopped it, its log has the cause".to_owned(),
         ),
-        None => return None,
+        Err(_) => return None,
     };
     Some(Finding { subject: "daemon".to_owned(), verdict, text, remedy })
+}
+
+/// Whether a daemon is there, although a request has failed.
+pub(crate) fn is_from_daemon(error: &CliError) -> bool {
+    matches!(error, CliError::Refused(_) | CliError::Broken { .. })
 }
 
 /// How many of the other nodes this one reaches, and then the problem of each node.

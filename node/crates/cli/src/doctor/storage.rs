@@ -30,8 +30,12 @@ pub(super) fn directory(context: &Context) -> CheckResult {
         _ => return CheckResult::fail(format!("{shown} is not a directory"), "choose another directory with --home"),
     };
     if let Err(error) = tempfile::NamedTempFile::new_in(&place) {
-        let remedy =
-            format!("make {} writable for this user, or choose another directory with --home", place.display());
+        let repair = if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem {
+            "check its file system (dmesg may have the cause) and mount it for writing".to_owned()
+        } else {
+            format!("make {} writable for this user", place.display())
+        };
+        let remedy = format!("{repair}, or choose another directory with --home");
         return CheckResult::fail(format!("{shown} cannot be written: {error}"), remedy);
     }
     if let Err(error) = data_directory::check(&context.home) {

@@ -37,6 +37,8 @@ pub(crate) enum Caller {
     Job(Arc<RunningJob>),
     /// A process that was started by a job that is not known any more.
     UnknownJob,
+    /// A process that the node could not look at, because it is out of open files.
+    Unexamined,
     /// Another user of this machine without access to the node.
     Stranger,
     /// A client on loopback TCP with the token or a session of the owner. It has the rights of the owner.
@@ -69,6 +71,11 @@ impl Guard {
                 let message = "this program was started by a job that no longer runs on this node";
                 let hint = "start it from a terminal, or submit it with: fnode submit";
                 Err(ErrorBody::new(ErrorCode::Forbidden, message, hint))
+            }
+            Caller::Unexamined => {
+                let message = "the daemon of this node is out of open files";
+                let hint = "use another node, or raise its limit (ulimit -n, or LimitNOFILE of systemd) and restart it";
+                Err(ErrorBody::new(ErrorCode::Unreachable, message, hint))
             }
             Caller::Stranger => Err(not_admitted()),
             Caller::Anonymous { is_tls } => {
@@ -157,6 +164,7 @@ mod tests {
         assert_eq!(check(&Caller::Owner { uid: 1_000 }, &[]), None);
         assert_eq!(check(&Caller::User { name: "ada".to_owned() }, &[]), None);
         assert_eq!(check(&Caller::UnknownJob, &[]), Some(ErrorCode::Forbidden));
+        assert_eq!(check(&Caller::Unexamined, &[]), Some(ErrorCode::Unreachable));
         assert_eq!(check(&Caller::Stranger, &[]), Some(ErrorCode::Forbidden));
         let token = (AUTHORIZATION, "Bearer secret");
         assert_eq!(

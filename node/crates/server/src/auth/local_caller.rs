@@ -17,8 +17,12 @@ pub(crate) fn is_owner(uid: u32) -> bool {
 
 /// Determines the caller of a connection from what the kernel reports.
 pub(crate) async fn caller(peer: SocketPeer, users: Arc<Users>, node: NodeHandle) -> Caller {
+    if peer.cannot_be_examined() {
+        return Caller::Unexamined;
+    }
     match node.jobs().origin(&peer).await {
         ProcessOrigin::Job(job) => return Caller::Job(job),
+        _ if peer.cannot_be_examined() => return Caller::Unexamined,
         ProcessOrigin::UnknownJob => return Caller::UnknownJob,
         ProcessOrigin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },
         ProcessOrigin::External => {}

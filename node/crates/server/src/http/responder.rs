@@ -117,6 +117,8 @@ impl Responder {
     {
         let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
         let mut closing = self.shared.closing.clone();
+        // The next connection of this caller may find a free file.
+        let may_stay_open = caller != Caller::Unexamined;
         let near = if matches!(caller, Caller::Anonymous { .. }) { "loopback" } else { "socket" };
         let from: Arc<str> = ip.map_or_else(|| near.into(), |ip| ip.to_string().into());
         let service = service_fn(move |request| {
@@ -124,7 +126,7 @@ impl Responder {
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
-        http.max_buf_size(BUFFER_MAX);
+        http.max_buf_size(BUFFER_MAX).keep_alive(may_stay_open);
         let mut connection = Box::pin(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
         let result = tokio::select! {
             result = connection.as_mut() => result,
@@ -292,7 +294,7 @@ impl Responder {
     ) -> Result<(Caller, Option<Person>), ApiError> {
         let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         // A job always acts as itself, also if it has inherited `FNODE_TOKEN`.
-        let is_job = matches!(caller, Caller::Job(_) | Caller::UnknownJob);
+        let is_job = matches!(caller, Caller::Job(_) | Caller::UnknownJob | Caller::Unexamined);
         if let Some(token) = token.filter(|token| token.starts_with(TOKEN_PREFIX) && !is_job) {
             if let Caller::Anonymous { is_tls } = caller {
                 self.guard.check_names(is_tls, uri, headers)?;

@@ -90,6 +90,16 @@ impl SocketPeer {
         Ok(Self { uid: who.uid(), pid, handle: peer_handle(stream.as_raw_fd()) })
     }
 
+    /// Whether this node lacks the open files with which it would look at the process.
+    #[must_use]
+    pub fn cannot_be_examined(&self) -> bool {
+        let is_shortage = |errno: Errno| matches!(errno, Errno::MFILE | Errno::NFILE);
+        match &self.handle {
+            Ok(handle) => rustix::io::fcntl_dupfd_cloexec(handle, 0).is_err_and(is_shortage),
+            Err(errno) => is_shortage(*errno),
+        }
+    }
+
     /// Whether the process has ended. Its ID may then belong to another process.
     fn has_ended(&self) -> bool {
         match &self.handle {

@@ -64,7 +64,7 @@ impl Rights {
                 (Actor { project, scope: Level::Write, ..Actor::user(&job.user) }, format!("job {}", job.id))
             }
             // They reach only the files of the page and its login. No project has an empty name.
-            Caller::Anonymous { .. } | Caller::Stranger | Caller::UnknownJob => {
+            Caller::Anonymous { .. } | Caller::Stranger | Caller::UnknownJob | Caller::Unexamined => {
                 (Actor { project: Some(String::new()), scope: Level::Read, ..Actor::user("") }, String::new())
             }
         };
