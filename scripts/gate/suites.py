@@ -216,11 +216,17 @@ def discover(directory: str, *more: Any, python: object = sys.executable) -> lis
     return [python, "-B", "-m", "unittest", "discover", "-v", "-s", directory, *more]
 
 
+def reads_of(directory: str) -> tuple[str, ...]:
+    """The tests of `fnode run` search the web UI for ways to start work."""
+    return (inputs.WEB_UI,) if directory == "node/tests/here" else ()
+
+
 def modules_of(directory: str, title: str, in_gate: list[str]) -> Iterator[Step]:
     """A step for each module of a directory. The modules that are not named belong to the thorough run."""
     for path in sorted((ROOT / directory).glob("test_*.py")):
         name, command = path.stem[len("test_") :], [*UNITTEST, path.stem]
-        yield with_nodes(f"{title}, {name}", command, tier=GATE if name in in_gate else THOROUGH, directory=directory)
+        tier = GATE if name in in_gate else THOROUGH
+        yield with_nodes(f"{title}, {name}", command, reads=reads_of(directory), tier=tier, directory=directory)
 
 
 def web_tests() -> Iterator[Step]:
@@ -332,7 +338,7 @@ def machine_tests() -> Iterator[Step]:
         command = [*UNITTEST, *(f"test_{name}" for name in modules.split())]
         variables = {"FNODE_TEST_NAMESPACES": "0", "FNODE_TEST_TIER": "gate"}
         more: dict[str, Any] = {"tier": tier, "directory": f"node/tests/{directory}"}
-        yield with_nodes(f"{directory}, without namespaces", command, (), variables, **more)
+        yield with_nodes(f"{directory}, without namespaces", command, (), variables, reads_of(more["directory"]), **more)
     yield tool("apptainer", tier=THOROUGH)
     more = {"tier": THOROUGH, "directory": "node/tests/training", "variables": {"APPTAINER_BIN": TARGET / "apptainer/bin"}}
     yield with_nodes("jobs that call Docker and Apptainer", [*UNITTEST, "with_engines"], ["install apptainer"], **more)

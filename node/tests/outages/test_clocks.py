@@ -80,7 +80,8 @@ class Clocks(OutageCase):
         self.start("abc", network=False)
         self.lab.run("a", "user", "add", "bob")
         token = self.lab.json("a", "token", "create", "laptop", "--user", "bob")["token"]
-        self.lab.run("a", "token", "create", "brief", "--ttl", "1s")
+        brief = self.lab.json("a", "token", "create", "brief", "--ttl", "1s")["token"]
+        until(lambda: self.lab.call("a", "whoami", variables={"FNODE_TOKEN": brief}).returncode)
         self.restart("b", "+400d")
         self.lab.run("b", "token", "create", "other")
         until(lambda: sorted(it["name"] for it in self.lab.json("a", "token", "list")["tokens"]) == ["laptop", "other"])

@@ -36,8 +36,10 @@ class Names(OutageCase):
 
     def test_a_job_gets_its_own_version_by_the_label_that_it_was_told(self):
         self.start("ab")
-        script = """until [ -e "$1/add" ]; do sleep 0.2; done; echo own > w; fnode model add net w; touch "$1/added"
-            until [ -e "$1/healed" ]; do sleep 0.2; done; fnode model get net@v1 --to "$1/got" """
+        script = f"""until [ -e "$1/add" ]; do sleep 0.2; done; echo own > w
+            {self.lab.program} model add net w; touch "$1/added"
+            until [ -e "$1/healed" ]; do sleep 0.2; done
+            {self.lab.program} model get net@v1 --to "$1/got" """
         job = self.submit("fit", "--node", "b", script=script)
         until(lambda: self.job("fit")["state"] == "running")
         ada = self.lab.colleague("ada", "a")
