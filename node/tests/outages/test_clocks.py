@@ -1,6 +1,7 @@
 """A clock is wrong for a while, and is then corrected. A node comes back from an older image of its disk."""
 
 import shutil
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from outage_case import OutageCase, until
@@ -86,6 +87,27 @@ class Clocks(OutageCase):
         self.lab.run("b", "token", "create", "other")
         until(lambda: sorted(it["name"] for it in self.lab.json("a", "token", "list")["tokens"]) == ["laptop", "other"])
         self.assertIn("bob", self.lab.run("a", "whoami", variables={"FNODE_TOKEN": token}))
+
+    def add_schedule(self, node):
+        """Its runs append the year of their tick to a file."""
+        years = self.lab.shared / "years"
+        command = "sh", "-c", f"echo $FNODE_SCHEDULE_TICK | cut -c-4 >> {years}"
+        self.lab.run(node, "schedule", "add", "*/2 * * * * *", "--name", "often", "--no-bundle", "--cpus=0.1", "--", *command)
+        return lambda: years.read_text().split() if years.exists() else []
+
+    def test_a_schedule_that_was_added_in_the_future_runs_once_the_clock_is_right(self):
+        self.start("a", network=False)
+        self.restart("a", "+800d")
+        years = self.add_schedule("a")
+        self.restart("a")
+        until(lambda: time.strftime("%Y", time.gmtime()) in years())
+
+    def test_a_clock_that_is_ahead_of_the_majority_neither_stops_nor_starts_a_schedule(self):
+        self.start("abc", network=False)
+        self.restart("b", "+800d")
+        years = self.add_schedule("b")
+        until(lambda: len(years()) >= 3 and "differs from that of most nodes" in (self.lab.home("b") / "daemon.log").read_text())
+        self.assertLess(max(map(int, years())), time.gmtime().tm_year + 2)
 
     def test_the_last_job_is_the_newest_if_only_the_clock_of_the_client_is_behind(self):
         self.start("a", network=False)

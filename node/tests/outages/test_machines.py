@@ -11,9 +11,9 @@ from outage_case import OutageCase, until
 class Machines(OutageCase):
     def test_an_array_completes_beside_a_node_on_which_it_fails(self):
         self.start("ab", network=False)
-        array = self.submit("array", "--array", "1-30", "--retries", "1", script='[ "$FNODE_NODE" = a ] && sleep 0.2')
+        array = self.submit("array", "--array", "1-60", "--retries", "1", script='[ "$FNODE_NODE" = a ] && sleep 0.2')
         self.lab.run("a", "wait", array)
-        self.assertEqual(self.job(array)["array"]["completed"], 30)
+        self.assertEqual(self.job(array)["array"]["completed"], 60)
         self.assertIn("set aside b, because the jobs fail there", self.job(array)["reason"])
 
     def test_a_copy_that_was_frozen_loses_to_one_that_went_on(self):

@@ -83,6 +83,20 @@ class SickNode(OutageCase):
         until(lambda: answer("jobs"))
         until(lambda: answer("doctor"))
 
+    def test_a_log_is_not_empty_because_its_daemon_lacks_open_files(self):
+        job = self.submit("talks", "--node", "b", script='echo said; until [ -e "$1/end" ]; do sleep 0.2; done')
+        until(lambda: self.lab.call("a", "logs", job).stdout == "said\n")
+        daemon = self.lab.api("b")["pid"]
+        limits = resource.prlimit(daemon, resource.RLIMIT_NOFILE)
+        resource.prlimit(daemon, resource.RLIMIT_NOFILE, (8, limits[1]))
+        done = self.lab.call("a", "logs", job)
+        resource.prlimit(daemon, resource.RLIMIT_NOFILE, limits)
+        self.assertIn(f"the log of job {job}", done.stderr)
+        self.assertNotEqual(done.returncode, 0)
+        (self.lab.shared / "end").touch()
+        self.lab.run("a", "wait", job)
+        self.assertEqual(self.lab.run("a", "logs", job), "said\n")
+
     def test_its_disk_for_jobs_is_not_writable(self):
         jobs, on_b = self.lab.home("b") / "jobs", self.lab.inside("b")
         if not on_b or subprocess.run([*on_b, "mount", "--bind", "-o", "ro", jobs, jobs], check=False).returncode:

@@ -14,7 +14,7 @@ use proto::schedule::{HISTORIES, Orders, SCHEDULES, SETTLE_MS, Schedule, Timetab
 use proto::service::Nodes;
 use tokio::time::{Instant, sleep_until};
 
-use server::actions::{ApiError, Runs, StoredSchedule, as_node, blocking, start_run};
+use server::actions::{ApiError, Runs, StoredSchedule, as_node, blocking, check_clock, is_dated_ahead, start_run};
 
 /// Maximum time between two looks at the wall clock. Timers do not notice when it is set, or when the machine sleeps.
 const LOOK_EVERY_MS: u64 = 15_000;
@@ -61,7 +61,8 @@ pub(crate) async fn run(node: NodeHandle) {
         }
         let wait_ms = clock.wait_ms();
         let deadline = Instant::now() + Duration::from_millis(wait_ms.unwrap_or(0));
-        let expected_unix_ms = wait_ms.map(|wait_ms| unix_ms() + wait_ms);
+        let looked_unix_ms = unix_ms();
+        let expected_unix_ms = wait_ms.map(|wait_ms| looked_unix_ms + wait_ms);
         loop {
             tokio::select! {
                             change = changes.recv() => match change {
@@ -78,6 +79,11 @@ pub(crate) async fn run(node: NodeHandle) {
         let now = unix_ms();
         if now < clock.awake_unix_ms || expected_unix_ms.is_some_and(|expected| now > expected + SETTLE_MS) {
             clock.awake_unix_ms = now;
+        }
+        if now + SETTLE_MS < looked_unix_ms {
+            // The clock was set back, so the last ticks in memory are in the future.
+            clock.watched.clear();
+            clock.read_all().await;
         }
     }
 }
@@ -150,7 +156,7 @@ impl Clock {
         }
         let view = self.node.view().await.ok().filter(|_| self.node.membership().check_member().is_ok());
         for (name, watched) in due {
-            let turn = view.as_ref().zip(watched.due_unix_ms).map_or(u64::MAX, |(view, due_unix_ms)| {
+            let turn = view.as_ref().zip(watched.due(now)).map_or(u64::MAX, |(view, due_unix_ms)| {
                 let ready = self.awake_unix_ms + if view.nodes.len() > 1 { SETTLE_MS } else { 0 };
                 turn_unix_ms(watched.schedule.id, Nodes { me: view.me, all: &view.nodes }, due_unix_ms, ready)
             });
@@ -175,9 +181,14 @@ impl Clock {
 }
 
 impl Watched {
+    /// A schedule that is dated ahead is due at once, because a firing corrects it.
+    fn due(&self, now_unix_ms: u64) -> Option<u64> {
+        if is_dated_ahead(&self.schedule, now_unix_ms) { Some(0) } else { self.due_unix_ms }
+    }
+
     fn wait_ms(&self, now_unix_ms: u64) -> Option<u64> {
         let paused_ms = self.paused_until.saturating_duration_since(Instant::now()).as_millis();
-        Some(self.due_unix_ms?.saturating_sub(now_unix_ms).max(u64::try_from(paused_ms).unwrap_or(0)))
+        Some(self.due(now_unix_ms)?.saturating_sub(now_unix_ms).max(u64::try_from(paused_ms).unwrap_or(0)))
     }
 }
 
@@ -185,6 +196,7 @@ impl Watched {
 async fn fire(node: NodeHandle, name: String, is_patient: bool) -> Result<(), ApiError> {
     // Another node may have handled the tick, or a user may have paused the schedule there.
     let is_behind = !node.replication().catch_up().await?.is_empty();
+    check_clock(&node, &name).await?;
     let handle = node.clone();
     let Some((mut stored, runs, orders)) = blocking(move || decide(&handle, &name)).await? else { return Ok(()) };
     let Orders { mut rows, start } = orders;

@@ -13,6 +13,7 @@ pub use crate::auth::rights::as_node;
 pub use crate::error::ApiError;
 pub use crate::lookup::pools as all_pools;
 pub use crate::pools::engine::{Action as PoolAction, LocalPool};
+pub use crate::schedules::clock::{check_clock, is_dated_ahead};
 pub use crate::schedules::work::start as start_run;
 pub use crate::schedules::{Runs, StoredSchedule};
 pub use crate::services::find as find_service;

@@ -106,20 +106,20 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
     let info = client.get::<NodeInfo>("/node").await;
     let daemon_pid = info.as_ref().ok().map(|info| info.pid);
     let running = daemon_pid.is_some();
+    let is_there = running || info.as_ref().is_err_and(crate::doctor::cluster::is_from_daemon);
     let (port, used) = if running {
         // The daemon may have been started with options, which this command does not have.
         let port = std::fs::read_to_string(local::home::Home::new(&home).last_port()).ok();
         let used = client.get::<SettingsInfo>("/settings").await.map(|info| info.settings);
         (port.and_then(|port| port.trim().parse().ok()).unwrap_or(settings.port), used.unwrap_or_default())
+    } else if is_there {
+        // Its settings are unknown, so no check may use the network for one of them.
+        (settings.port, Vec::new())
     } else {
         (settings.port, settings.shown.clone())
     };
     let is_on = |name: &str| used.iter().any(|setting| setting.name == name && setting.value == "true");
-    let machine = crate::doctor::Context::new(
-        &home,
-        port,
-        running || info.as_ref().is_err_and(crate::doctor::cluster::is_from_daemon),
-    );
+    let machine = crate::doctor::Context::new(&home, port, is_there);
     let checks = crate::doctor::checks(&crate::doctor::Context {
         mdns: is_on("mdns"),
         dial_only: is_on("dial_only"),

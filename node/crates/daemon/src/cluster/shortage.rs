@@ -28,6 +28,11 @@ pub(crate) fn of_failure(failure: &StartFailure) -> Option<Shortage> {
     errors.iter().find(|error| text.contains(&error.to_string())).and_then(of_error)
 }
 
+/// Whether an error says nothing about the file that was to be opened.
+pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
+    of_error(error) == Some(Shortage::OpenFiles)
+}
+
 fn of_error(error: &io::Error) -> Option<Shortage> {
     match Errno::from_io_error(error)? {
         Errno::AGAIN => Some(Shortage::Processes),
@@ -40,7 +45,7 @@ fn lacks_files(process: u32) -> bool {
     match free_files(process) {
         Ok(free) => free < FILES_FREE_MIN,
         // Other errors mean that the process has ended, or hides its files.
-        Err(error) => of_error(&error) == Some(Shortage::OpenFiles),
+        Err(error) => is_out_of_files(&error),
     }
 }
 

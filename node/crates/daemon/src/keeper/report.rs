@@ -209,7 +209,7 @@ fn node_risks(members: &Members, at: usize) -> Vec<StorageRisk> {
         add(
             RiskKind::DiskMissing,
             format!("the disk with the files of {name} is not mounted or cannot be read"),
-            "mount it",
+            "mount it, unless fnode status shows another problem of that node",
         );
     } else if storage.has_reported && storage.free_bytes < DISK_RESERVE.0 {
         add(

@@ -2,6 +2,7 @@
 //! submits what they run. `controllers/schedules.rs` waits for their ticks.
 
 mod claims;
+pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod describe;
 mod pattern;

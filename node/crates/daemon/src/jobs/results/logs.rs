@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
+use crate::cluster::shortage::is_out_of_files;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout;
@@ -277,7 +278,8 @@ async fn live(
     wait: Duration,
 ) -> Result<Option<LogChunk>, NodeError> {
     if worker == jobs.context.me {
-        return Ok(local(jobs, attempt, offset, max, wait).await);
+        let chunk = local(jobs, attempt, offset, max, wait).await;
+        return chunk.map_err(|error| NodeError::Unreachable(format!("the log of job {} ({error})", attempt.job)));
     }
     let ask = async {
         let stream = jobs.context.net.open_bulk(worker, BulkProtocol::Tail).await;
@@ -313,30 +315,39 @@ async fn length_at(jobs: &Jobs, attempt: AttemptId, worker: NodeId, unix_ms: u64
 }
 
 /// Reads a part of the log of an attempt on this node. `None` if the log is not here, or if the attempt has ended and
-/// there are no more bytes.
-async fn local(jobs: &Jobs, attempt: AttemptId, offset: u64, max: usize, wait: Duration) -> Option<LogChunk> {
+/// there are no more bytes. Fails if this node is out of open files.
+async fn local(
+    jobs: &Jobs,
+    attempt: AttemptId,
+    offset: u64,
+    max: usize,
+    wait: Duration,
+) -> std::io::Result<Option<LogChunk>> {
     let path = log_path(&jobs.context.home, attempt);
     let deadline = Instant::now() + wait;
     let mut look = LOOK_MIN;
     loop {
         // This check comes before the read, so that output from just before the end is not missed.
         let ended = layout::is_recorded(jobs, attempt);
-        let bytes = read_file(&path, offset, max)?;
+        let bytes = match read_file(&path, offset, max) {
+            Ok(bytes) => bytes,
+            Err(error) if is_out_of_files(&error) => return Err(error),
+            Err(_) => return Ok(None),
+        };
         if ended && bytes.is_empty() {
-            return None;
+            return Ok(None);
         }
         if !bytes.is_empty() || deadline <= Instant::now() {
             let next_offset = offset + bytes.len() as u64;
-            return Some(LogChunk { bytes, next_offset, eof: false });
+            return Ok(Some(LogChunk { bytes, next_offset, eof: false }));
         }
         tokio::time::sleep(look).await;
         look = (look * 2).min(LOOK_MAX);
     }
 }
 
-pub(crate) fn read_file(path: &Path, offset: u64, max: usize) -> Option<Vec<u8>> {
-    let mut file = job_files::open(path, OFlags::RDONLY, 0).ok()?;
-    read_from(&mut file, offset, max).ok()
+pub(crate) fn read_file(path: &Path, offset: u64, max: usize) -> std::io::Result<Vec<u8>> {
+    read_from(&mut job_files::open(path, OFlags::RDONLY, 0)?, offset, max)
 }
 
 fn read_from(file: &mut std::fs::File, offset: u64, max: usize) -> std::io::Result<Vec<u8>> {
@@ -355,8 +366,11 @@ where
         let written = match request {
             TailRequest::Part { attempt, offset, max, wait_ms } => {
                 let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
-                let chunk = local(&jobs, attempt, offset, (max as usize).clamp(1, LOG_CHUNK_MAX), wait).await;
-                write_message(&mut stream, &chunk).await
+                match local(&jobs, attempt, offset, (max as usize).clamp(1, LOG_CHUNK_MAX), wait).await {
+                    Ok(chunk) => write_message(&mut stream, &chunk).await,
+                    // The closed stream tells the peer that the log is out of reach.
+                    Err(error) => return tracing::debug!(%error, %attempt, "cannot read a log for a peer"),
+                }
             }
             TailRequest::LengthAt { attempt, unix_ms } => {
                 let len = log_times::offset_in_file(&log_path(&jobs.context.home, attempt), unix_ms);

@@ -133,6 +133,7 @@ async fn log_tail(jobs: &Arc<Jobs>, run: &LocalAttempt, rank: usize, end: Option
     let offset = size.saturating_sub(TAIL_BYTES);
     let bytes = if rank == 0 {
         crate::jobs::results::logs::read_file(&log_path(&run.context.home, run.attempt), offset, TAIL_BYTES as usize)
+            .ok()
     } else {
         let key = AttemptKey::of(run.attempt.of_rank(rank), run.spec.round()[rank]);
         let chunk = jobs.log_chunk(run.attempt.job, Some(key), offset, TAIL_BYTES as usize, Duration::ZERO).await;

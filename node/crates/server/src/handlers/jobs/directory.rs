@@ -302,7 +302,8 @@ fn explain(error: LiveFileError, job: JobId, path: &str) -> ApiError {
             (ErrorCode::Busy, format!("job {job} has overwritten {path:?} while it was read"), "try again")
         }
         LiveFileError::Problem(LiveFileProblem::Unreadable(why)) => {
-            (ErrorCode::Forbidden, format!("cannot read {path:?} of job {job}: {why}"), "let the job make it readable")
+            let hint = if why == "permission denied" { "let the job make it readable" } else { "see fnode status" };
+            (ErrorCode::Forbidden, format!("cannot read {path:?} of job {job}: {why}"), hint)
         }
     };
     ErrorBody::new(code, message, hint).into()
