@@ -163,7 +163,7 @@ class Entrances(desk_case.DeskCase):
         if experiment.has_save and entrance.is_many:
             del expected["outputs/state"]
             self.assertRegex(user.said, r"without the checkpoint in outputs, which was fetched from job [0-9a-f]{8}-")
-        elif experiment.has_save and "checkpoint" in user.keys:
+        elif experiment.has_save:
             self.assertRegex(user.said, r"checkpoint \(outputs/state\) of job [0-9a-f]{8}-.*--files '!/outputs'")
         else:
             self.assertNotRegex(user.said, "a checkpoint|the checkpoint in")

@@ -45,6 +45,12 @@ class Anywhere:
         self.assertEqual((done.stdout, self.read("outputs/steps")), ("1\n", "step\n"))
         self.assertNotIn("warning", done.stderr)
 
+    def test_a_run_without_a_checkpoint_path_is_told_of_a_save_unless_it_names_it(self):
+        self.write({"code": ""})
+        self.sh(SAVES, "--checkpoint=outputs")
+        self.assertRegex(self.sh("true").stderr, r"checkpoint \(outputs/final/weights\) of job .* --files '!/outputs'")
+        self.assertNotIn("warning", self.fnode("run", "--cpus=0.1", "--", "ls", "outputs/final").stderr)
+
     def test_second_versions_are_not_sent(self):
         copies = ["model.fnode-0a1b2c3d", "out.fnode-0a1b2c3d.7-2/model", "asked.fnode-0a1b2c3d"]
         self.write({**dict.fromkeys([*copies, "notes.fnode-tutorial"], ""), ".fnodeignore": "!asked.*"})
@@ -89,3 +95,17 @@ class WithNode(Anywhere, desk_case.DeskCase):
         done = self.sh("MKL_CBWR=AUTO $FNODE_BIN submit -q --no-bundle --cpus=0.1 -- true")
         self.assertNotIn("warning", done.stdout + done.stderr)
         self.assertEqual(json.loads(self.fnode("--json", "show", done.stdout.split()[-1]).stdout)["env"], {"MKL_CBWR": "AUTO"})
+
+    def test_a_resumed_job_names_the_save_by_hand_that_it_does_not_continue(self):
+        self.write({"code": ""})
+        self.sh(SAVES, "--checkpoint=outputs", "--name=first")
+        resume = "job", "rerun", "first", "--resume", "--fresh", ".", "--name=second"
+        self.assertNotIn("instead of your", self.fnode(*resume).stderr)
+        self.write({"outputs/final/weights": "by hand"})
+        self.assertIn("instead of your outputs/final/weights", self.fnode(*resume).stderr)
+
+    def test_a_sweep_names_a_parameter_that_its_command_fixes(self):
+        self.write({"sweep.yaml": '{"command": ["echo", "${args}"], "parameters": {"lr": {"values": [1, 2]}}}'})
+        start = "sweep", "start", "sweep.yaml", "--cpus=0.1"
+        self.assertNotIn("in every trial", self.fnode(*start).stderr)
+        self.assertIn("gives it 3 in every trial", self.fnode(*start, "--", "echo", "${args}", "--lr", "3").stderr)

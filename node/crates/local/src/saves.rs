@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use api::submit::SubmitRequest;
 use proto::Manifest;
+use proto::blob::FileKind;
 use proto::checkpoint::paths::{WHOLE, looks_like_save};
 use proto::job_options::JobOptions;
 use proto::version::is_within;
@@ -22,8 +23,57 @@ pub struct Fetched {
     pub options: BTreeMap<String, JobOptions>,
 }
 
+/// Applies the rule to the `files` of one job, or of the many jobs of an array or a sweep. Returns the warnings.
+pub fn apply(job: &SubmitRequest, is_many: bool, files: &mut Manifest, fetched: &Fetched) -> Vec<String> {
+    let mut all = if is_many { leave_out(job, files, fetched) } else { Vec::new() };
+    all.extend(warnings(job, files, fetched));
+    if !is_many && options_of(job, files).submitted_save(files).is_none() {
+        all.extend(save_of_other_job(job, files, fetched));
+    }
+    all
+}
+
+/// Warns if a job that continues an earlier one has a save among its `files` that its user has made or changed.
+#[must_use]
+pub fn hidden_by_resume(job: &SubmitRequest, files: &Manifest, fetched: &Fetched) -> Option<String> {
+    let options = options_of(job, files);
+    let mut own = files.clone();
+    own.files.retain(|file| !fetched.files.contains_key(&file.path));
+    let path = options.submitted_save(&own)?;
+    let place = place_of(&options, path)?;
+    Some(format!(
+        "the job continues the earlier job's checkpoint instead of your {path}, and a fetch of its results can replace \
+         that file; to continue yours, leave out --resume, and to keep it, add --files '!/{place}'"
+    ))
+}
+
+/// A program may continue a save although its job has no `--checkpoint`. The job that wrote the file shows what it is.
+fn save_of_other_job(job: &SubmitRequest, files: &Manifest, fetched: &Fetched) -> Option<String> {
+    let is_sent = |path: &str| files.get(path).is_some_and(|file| matches!(file.kind, FileKind::File { .. }));
+    let mut saves = Vec::new();
+    for (path, origin) in fetched.files.iter().filter(|(path, _)| is_sent(path)) {
+        let Some(options) = fetched.options.get(origin) else { continue };
+        let place = place_of(options, path).filter(|_| !saves_everything(options) || looks_like_save(path));
+        saves.extend(place.map(|place| (path, place, origin)));
+    }
+    // A user who names a checkpoint knows about it.
+    if saves.iter().any(|(path, place, _)| is_listed(job, path) || is_argument(job, path, place)) {
+        return None;
+    }
+    let (path, place, origin) = saves.first()?;
+    Some(save_warning(path, place, Some(origin)))
+}
+
+fn save_warning(path: &str, place: &str, origin: Option<&String>) -> String {
+    let whose = origin.map(|job| format!(" of job {job}")).unwrap_or_default();
+    format!(
+        "the submitted directory already has a checkpoint ({path}){whose}, from which the job may continue; to start \
+         without it, add --files '!/{place}'"
+    )
+}
+
 /// Takes the fetched checkpoints out of the `files` of an array or a sweep. Returns the warnings.
-pub fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &Fetched) -> Vec<String> {
+fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &Fetched) -> Vec<String> {
     let own = options_of(job, files);
     let mut left_out = None;
     let mut kept = None;
@@ -79,11 +129,7 @@ pub fn submitted_save(options: &JobOptions, files: &Manifest, fetched: &Fetched)
     let path = options.submitted_save(files)?;
     let place = place_of(options, path)?;
     let origin = fetched.files.iter().find(|(other, _)| is_within(other, place));
-    let whose = origin.map(|(_, job)| format!(" of job {job}")).unwrap_or_default();
-    Some(format!(
-        "the submitted directory already has a checkpoint ({path}){whose}, from which the job may continue; to start \
-         without it, add --files '!/{place}'"
-    ))
+    Some(save_warning(path, place, origin.map(|(_, job)| job)))
 }
 
 /// The node refuses a job whose options are invalid.

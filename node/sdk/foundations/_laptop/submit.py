@@ -107,9 +107,8 @@ class Submission:
         adds_root = "submission" in self._body and request["env"].get("PYTHONPATH") == "."
         job = dict(request, env={name: it for name, it in request["env"].items() if name != "PYTHONPATH" or not adds_root})
         body = {"job": job, "is_sweep": is_sweep, "variables": [name for name in os.environ if name.isascii()]}
-        if is_sweep or request["array"] or "checkpoint" in request:
-            found = fetched.among(root, self._entries)
-            body["fetched"] = {listing.to_manifest(path): origin for path, origin in found.items()}
+        found = fetched.among(root, self._entries)
+        body["fetched"] = {listing.to_manifest(path): origin for path, origin in found.items()}
         try:
             answer = self._client.request("POST", "/laptop/preparations", body)
         except RefusedError as error:

@@ -13,6 +13,9 @@ use super::prepare::Work;
 use crate::client::{Client, segment};
 use crate::jobs::merge::fetched_among;
 
+/// Maximum number of earlier jobs whose options are read for a warning. Each costs a request.
+const ASKED_MAX: usize = 20;
+
 /// Returns the warnings.
 pub(super) async fn apply(
     client: &mut Client,
@@ -22,19 +25,15 @@ pub(super) async fn apply(
     work: Work,
 ) -> Vec<String> {
     let is_many = work == Work::Sweep || !job.array.is_empty();
-    if work == Work::Resumed || (!is_many && job.checkpoint.is_none()) {
-        return Vec::new();
-    }
     let mut fetched = Fetched { files: fetched_among(dir, files), ..Fetched::default() };
-    let mut warnings = Vec::new();
-    if is_many {
-        for origin in BTreeSet::from_iter(fetched.files.values()) {
-            fetched.options.extend(options_of(client, origin).await.map(|options| (origin.clone(), options)));
-        }
-        warnings = saves::leave_out(job, files, &fetched);
+    if work == Work::Resumed {
+        return Vec::from_iter(saves::hidden_by_resume(job, files, &fetched));
     }
-    warnings.extend(saves::warnings(job, files, &fetched));
-    warnings
+    let newest_first = BTreeSet::from_iter(fetched.files.values()).into_iter().rev();
+    for origin in newest_first.take(if is_many { usize::MAX } else { ASKED_MAX }) {
+        fetched.options.extend(options_of(client, origin).await.map(|options| (origin.clone(), options)));
+    }
+    saves::apply(job, is_many, files, &fetched)
 }
 
 /// `None` if the job was deleted, or belongs to another cluster.

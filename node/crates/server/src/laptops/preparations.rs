@@ -37,10 +37,7 @@ pub(super) async fn answer(
         let read = |path: &str| text_of(&node, &all, path);
         let chosen = Selection::of(all.clone(), &job, &read)?.files;
         let mut files = chosen.clone();
-        if is_sweep || !job.array.is_empty() {
-            warnings.extend(saves::leave_out(&job, &mut files, &fetched));
-        }
-        warnings.extend(saves::warnings(&job, &files, &fetched));
+        warnings.extend(saves::apply(&job, is_sweep || !job.array.is_empty(), &mut files, &fetched));
         let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
         let missing = VariableSearch::new(variables).missing(&job, &files, &read);
         let (private_variables, variables) = missing.into_iter().partition(|name| has_private_name(name));
