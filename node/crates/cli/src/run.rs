@@ -22,7 +22,7 @@ use crate::jobs::get::{Got, bring_back};
 use crate::jobs::merge::Merge;
 use crate::output::{Printer, clean, say};
 use crate::submit::active_environment::explain_missing;
-use crate::submit::prepare::Work;
+use crate::submit::prepare::WorkKind;
 use crate::submit::{self, path_hints, sbatch};
 
 /// The codes of a program that SIGPIPE or SIGTERM has ended.
@@ -78,7 +78,7 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
         args.options = crate::options::of_values([("on-lost", "fail")])?.then(&args.options);
     }
     let mut request = submit::request(&args)?;
-    let sent = submit::prepare_job(&mut client, &mut request, args.files(), Work::Job, output.is_json()).await?;
+    let sent = submit::prepare_job(&mut client, &mut request, args.files(), WorkKind::Job, output.is_json()).await?;
     let sent = sent.map(|sent| sent.files);
     let dir = args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned());
     session.map(|_| streams::make_session(&mut request, output.is_json())).transpose()?;

@@ -86,3 +86,8 @@ pub(crate) fn system(error: &std::io::Error) -> StartFailure {
         StartFailure::System(error.to_string())
     }
 }
+
+/// Whether an error of the system says nothing about the file that was to be opened.
+pub(crate) fn is_out_of_files(error: &std::io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}

@@ -16,7 +16,7 @@ use crate::selection::words;
 
 /// What fetches have put into a directory, and nobody has changed since.
 #[derive(Default)]
-pub struct Fetched {
+pub struct FetchedResults {
     /// The job from which each path has come.
     pub files: BTreeMap<String, String>,
     /// The options of these jobs. They show which of the files are checkpoints.
@@ -24,7 +24,7 @@ pub struct Fetched {
 }
 
 /// Applies the rule to the `files` of one job, or of the many jobs of an array or a sweep. Returns the warnings.
-pub fn apply(job: &SubmitRequest, is_many: bool, files: &mut Manifest, fetched: &Fetched) -> Vec<String> {
+pub fn apply(job: &SubmitRequest, is_many: bool, files: &mut Manifest, fetched: &FetchedResults) -> Vec<String> {
     let mut all = if is_many { leave_out(job, files, fetched) } else { Vec::new() };
     all.extend(warnings(job, files, fetched));
     if !is_many && options_of(job, files).submitted_save(files).is_none() {
@@ -35,7 +35,7 @@ pub fn apply(job: &SubmitRequest, is_many: bool, files: &mut Manifest, fetched: 
 
 /// Warns if a job that continues an earlier one has a save among its `files` that its user has made or changed.
 #[must_use]
-pub fn hidden_by_resume(job: &SubmitRequest, files: &Manifest, fetched: &Fetched) -> Option<String> {
+pub fn hidden_by_resume(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Option<String> {
     let options = options_of(job, files);
     let mut own = files.clone();
     own.files.retain(|file| !fetched.files.contains_key(&file.path));
@@ -48,7 +48,7 @@ pub fn hidden_by_resume(job: &SubmitRequest, files: &Manifest, fetched: &Fetched
 }
 
 /// A program may continue a save although its job has no `--checkpoint`. The job that wrote the file shows what it is.
-fn save_of_other_job(job: &SubmitRequest, files: &Manifest, fetched: &Fetched) -> Option<String> {
+fn save_of_other_job(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Option<String> {
     let is_sent = |path: &str| files.get(path).is_some_and(|file| matches!(file.kind, FileKind::File { .. }));
     let mut saves = Vec::new();
     for (path, origin) in fetched.files.iter().filter(|(path, _)| is_sent(path)) {
@@ -73,7 +73,7 @@ fn save_warning(path: &str, place: &str, origin: Option<&String>) -> String {
 }
 
 /// Takes the fetched checkpoints out of the `files` of an array or a sweep. Returns the warnings.
-fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &Fetched) -> Vec<String> {
+fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &FetchedResults) -> Vec<String> {
     let own = options_of(job, files);
     let mut left_out = None;
     let mut kept = None;
@@ -109,7 +109,7 @@ fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &Fetched) -> Ve
 
 /// Warns if a job finds files at its checkpoint paths, or if such a path may be meant as a file.
 #[must_use]
-pub fn warnings(job: &SubmitRequest, files: &Manifest, fetched: &Fetched) -> Vec<String> {
+pub fn warnings(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Vec<String> {
     let options = options_of(job, files);
     let mut warnings = Vec::from_iter(submitted_save(&options, files, fetched));
     for (path, is_directory) in options.saved_paths() {
@@ -125,7 +125,7 @@ pub fn warnings(job: &SubmitRequest, files: &Manifest, fetched: &Fetched) -> Vec
 
 /// Says whose save a job with these `options` finds among its `files`, and how it starts without that.
 #[must_use]
-pub fn submitted_save(options: &JobOptions, files: &Manifest, fetched: &Fetched) -> Option<String> {
+pub fn submitted_save(options: &JobOptions, files: &Manifest, fetched: &FetchedResults) -> Option<String> {
     let path = options.submitted_save(files)?;
     let place = place_of(options, path)?;
     let origin = fetched.files.iter().find(|(other, _)| is_within(other, place));

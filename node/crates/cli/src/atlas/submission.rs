@@ -20,7 +20,7 @@ use crate::client::Client;
 use crate::error::{CliError, plain};
 use crate::options::{of_values, of_words};
 use crate::project::{self, Source};
-use crate::submit::prepare::Work;
+use crate::submit::prepare::WorkKind;
 use crate::submit::{self, Submitted};
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
@@ -165,7 +165,7 @@ impl Submission {
         request.place(client, task.chosen(config.as_deref()), console).await?;
         let args = arguments(&request)?;
         let mut prepared = submit::request(&args)?;
-        let sent = submit::prepare_job(client, &mut prepared, args.files(), Work::Sweep, false).await?;
+        let sent = submit::prepare_job(client, &mut prepared, args.files(), WorkKind::Sweep, false).await?;
         add_root_to_python_path(&mut prepared);
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
@@ -438,7 +438,7 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
         client.home().display()
     ));
     let mut job = submit::request(&args)?;
-    let sent = submit::prepare_job(client, &mut job, args.files(), Work::Job, false).await?;
+    let sent = submit::prepare_job(client, &mut job, args.files(), WorkKind::Job, false).await?;
     add_root_to_python_path(&mut job);
     let submitted = submit::submitted(submit::post(client, "/jobs", &job, &job.id).await?, sent.as_ref());
     if !submitted.answer.warning.is_empty() {

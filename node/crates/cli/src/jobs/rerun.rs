@@ -8,7 +8,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
-use crate::submit::prepare::Work;
+use crate::submit::prepare::WorkKind;
 use crate::submit::{changes, sbatch};
 use api::job::JobDetails;
 use api::submit::{RerunRequest, SubmitResponse, check_takes_arguments};
@@ -25,7 +25,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
     }
     let mut job = changes::asked_for(&earlier)?;
     job.command = [request.command.clone().unwrap_or(job.command), request.arguments.clone()].concat();
-    let work = if args.resume { Work::Resumed } else { Work::Job };
+    let work = if args.resume { WorkKind::Resumed } else { WorkKind::Job };
     request.options =
         changes::change(&mut client, &mut job, &args.options, args.fresh.as_deref(), work, output.is_json())
             .await?

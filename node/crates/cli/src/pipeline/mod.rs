@@ -22,7 +22,7 @@ use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::submit::cache::leave_out_definition;
 use super::submit::changes::change;
-use super::submit::prepare::{Preparation, Work};
+use super::submit::prepare::{Preparation, WorkKind};
 use super::values::Pair;
 use crate::jobs::follow::{is_passing, reconnect};
 use crate::jobs::merge::Merge;
@@ -159,7 +159,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     let mut preparation = Preparation::new(is_quiet);
     for ((step, args), line) in request.definition.steps.iter_mut().zip(&file.jobs).zip(file.lines_of_files) {
         let who = format!("step {}", step.name);
-        let work = if step.sweep.is_some() { Work::Sweep } else { Work::Job };
+        let work = if step.sweep.is_some() { WorkKind::Sweep } else { WorkKind::Job };
         leave_out_definition(&mut step.job, args.files(), Path::new(path));
         match preparation.add(client, &mut step.job, args.files(), work, &who).await {
             Err(error) if error.has_code(ErrorCode::BadInput) => {
@@ -177,7 +177,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
 async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, CliError> {
     let earlier = find(&mut client, &args.name.pipeline).await?;
     let mut job = SubmitRequest { project: earlier.line.project.clone(), ..SubmitRequest::default() };
-    let options = change(&mut client, &mut job, &args.options, None, Work::Job, output.is_json()).await?.words();
+    let options = change(&mut client, &mut job, &args.options, None, WorkKind::Job, output.is_json()).await?.words();
     let mut request = RetryRequest { from: args.from.clone(), definition: None, options, restart: args.restart };
     // Without the file, only the directory in which the user stands is known to be theirs.
     let mut checkout = std::env::current_dir().ok().filter(|here| Path::new(&earlier.file).parent() == Some(here));

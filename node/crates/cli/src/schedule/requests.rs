@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::options::of_values;
 use crate::pipeline::{Choices, chosen, request_of_file};
-use crate::submit::prepare::{Work, prepare};
+use crate::submit::prepare::{WorkKind, prepare};
 use crate::submit::{self, changes, sbatch};
 use crate::values::Pair;
 use api::pipeline::PipelineRequest;
@@ -67,7 +67,7 @@ pub(super) async fn settings(
             if !job.command.is_empty() {
                 new.command = job.command;
             }
-            changes::change(client, new, &job.options, job.dir.as_deref(), Work::Job, is_quiet).await?;
+            changes::change(client, new, &job.options, job.dir.as_deref(), WorkKind::Job, is_quiet).await?;
             new.check_files().map_err(CliError::Refused)?;
         }
         _ if !has_command => {
@@ -75,7 +75,7 @@ pub(super) async fn settings(
         }
         _ => {
             let new = settings.job.insert(submit::request(&job)?);
-            prepare(client, new, job.files(), Work::Job, is_quiet).await?;
+            prepare(client, new, job.files(), WorkKind::Job, is_quiet).await?;
         }
     }
     Ok(settings)

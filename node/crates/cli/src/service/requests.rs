@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::jobs::find_job::find_job;
 use crate::output::say;
 use crate::submit::changes;
-use crate::submit::prepare::{Work, prepare};
+use crate::submit::prepare::{WorkKind, prepare};
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
 use api::submit::{Packages, SubmitRequest};
 
@@ -25,7 +25,7 @@ pub(crate) async fn first(
     let (user, project, command) = (crate::named_user(), project.to_owned(), options.command.clone());
     let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
     crate::options::with_params(&options.replica)?.apply(&mut job);
-    prepare(client, &mut job, options.dir.as_deref(), Work::Job, is_quiet).await?;
+    prepare(client, &mut job, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
     revision(client, options, job, is_quiet).await
 }
 
@@ -43,7 +43,7 @@ pub(crate) async fn next(
         ..earlier.request()
     };
     let given =
-        changes::change(client, &mut job, &options.replica, options.dir.as_deref(), Work::Job, is_quiet).await?;
+        changes::change(client, &mut job, &options.replica, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
     let SubmitRequest { bundle, environment, checkout, command, .. } = job;
     let job = SubmitRequest { bundle, environment, checkout, command, cpu_milli: 0, ..SubmitRequest::default() };
     let revision = revision(client, options, job, is_quiet).await?;

@@ -21,7 +21,7 @@ use super::active_environment::ActiveEnvironment;
 use super::batches;
 use super::bundle_warnings;
 use super::checkout::{self, CheckoutScan};
-use super::prepare::{Messages, Work};
+use super::prepare::{Messages, WorkKind};
 use crate::client::Client;
 use crate::error::CliError;
 use api::blob::{BlobResponse, BundleResponse};
@@ -51,9 +51,9 @@ pub(crate) struct Sent {
 
 /// The directories of one submission, with and without their repositories. Each is hashed once.
 #[derive(Default)]
-pub(super) struct Directories(BTreeMap<(PathBuf, bool), Directory>);
+pub(super) struct Directories(BTreeMap<(PathBuf, bool), HashedDirectory>);
 
-pub(super) struct Directory {
+pub(super) struct HashedDirectory {
     surveyed: DirSurvey,
     checkout: Option<CheckoutScan>,
     active: Option<ActiveEnvironment>,
@@ -67,11 +67,11 @@ impl Directories {
         client: &mut Client,
         dir: &Path,
         job: &SubmitRequest,
-        work: Work,
+        work: WorkKind,
         is_quiet: bool,
-    ) -> Result<&mut Directory, CliError> {
+    ) -> Result<&mut HashedDirectory, CliError> {
         let choices = Choices::of(&job.env);
-        let has_repositories = choices.has_git || work == Work::Workspace;
+        let has_repositories = choices.has_git || work == WorkKind::Workspace;
         let place = match self.0.entry((dir.to_owned(), has_repositories)) {
             Entry::Occupied(known) => return Ok(known.into_mut()),
             Entry::Vacant(place) => place,
@@ -84,7 +84,7 @@ impl Directories {
             return Err(CliError::usage(what, "submit the top of a clone, and use --chdir"));
         }
         // A workspace has the repository itself, and no record of it among its files.
-        let mut looking = (work != Work::Workspace).then(|| checkout::begin(dir));
+        let mut looking = (work != WorkKind::Workspace).then(|| checkout::begin(dir));
         // Git may rewrite its index, which must not happen after that file was hashed.
         let looked = looking.take_if(|_| has_repositories).map(JoinHandle::join);
         let surveyed = match hash(client, dir, has_repositories, is_quiet) {
@@ -95,11 +95,11 @@ impl Directories {
             surveyed => surveyed?,
         };
         let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
-        Ok(place.insert(Directory { surveyed, checkout, active: None, last: None }))
+        Ok(place.insert(HashedDirectory { surveyed, checkout, active: None, last: None }))
     }
 }
 
-impl Directory {
+impl HashedDirectory {
     pub(super) fn files(&self) -> &Manifest {
         &self.surveyed.manifest
     }

@@ -10,7 +10,7 @@ use http_body_util::BodyExt as _;
 use local::package_files::PackageFiles;
 use proto::Manifest;
 
-use super::prepare::{Work, prepare};
+use super::prepare::{WorkKind, prepare};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::options::{note_replaced, of_values, of_words, with_params};
@@ -31,7 +31,7 @@ pub(crate) async fn change(
     job: &mut SubmitRequest,
     given: &Options,
     dir: Option<&Path>,
-    work: Work,
+    work: WorkKind,
     is_quiet: bool,
 ) -> Result<Options, CliError> {
     let mut given = with_params(given)?;

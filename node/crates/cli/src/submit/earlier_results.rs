@@ -5,11 +5,11 @@ use std::path::Path;
 
 use api::job::JobDetails;
 use api::submit::SubmitRequest;
-use local::saves::{self, Fetched};
+use local::saves::{self, FetchedResults};
 use proto::Manifest;
 use proto::job_options::JobOptions;
 
-use super::prepare::Work;
+use super::prepare::WorkKind;
 use crate::client::{Client, segment};
 use crate::jobs::merge::fetched_among;
 
@@ -22,11 +22,11 @@ pub(super) async fn apply(
     dir: &Path,
     files: &mut Manifest,
     job: &SubmitRequest,
-    work: Work,
+    work: WorkKind,
 ) -> Vec<String> {
-    let is_many = work == Work::Sweep || !job.array.is_empty();
-    let mut fetched = Fetched { files: fetched_among(dir, files), ..Fetched::default() };
-    if work == Work::Resumed {
+    let is_many = work == WorkKind::Sweep || !job.array.is_empty();
+    let mut fetched = FetchedResults { files: fetched_among(dir, files), ..FetchedResults::default() };
+    if work == WorkKind::Resumed {
         return Vec::from_iter(saves::hidden_by_resume(job, files, &fetched));
     }
     let newest_first = BTreeSet::from_iter(fetched.files.values()).into_iter().rev();

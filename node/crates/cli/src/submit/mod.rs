@@ -42,7 +42,7 @@ use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
 use api::submit::{CACHE_MODE, EnvironmentInfo, SubmitRequest, SubmitResponse};
 use bundle::Sent;
-use prepare::Work;
+use prepare::WorkKind;
 
 /// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
 /// job.
@@ -113,7 +113,7 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
 /// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
 pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
     let mut job = request(args)?;
-    let sent = prepare_job(client, &mut job, args.files(), Work::Job, is_quiet).await?;
+    let sent = prepare_job(client, &mut job, args.files(), WorkKind::Job, is_quiet).await?;
     Ok(submitted(post(client, "/jobs", &job, &job.id).await?, sent.as_ref()))
 }
 
@@ -122,7 +122,7 @@ pub(crate) async fn prepare_job(
     client: &mut Client,
     job: &mut SubmitRequest,
     dir: Option<&Path>,
-    work: Work,
+    work: WorkKind,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
     for dependency in &mut job.after {

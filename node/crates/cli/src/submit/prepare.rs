@@ -20,7 +20,7 @@ use crate::output::{clean, say};
 
 /// What becomes of a job that is prepared.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum WorkKind {
     /// It runs as it is, as a job, a service or the job of a schedule.
     Job,
     /// It continues the checkpoint of an earlier job.
@@ -36,7 +36,7 @@ pub(crate) async fn prepare(
     client: &mut Client,
     job: &mut SubmitRequest,
     dir: Option<&Path>,
-    work: Work,
+    work: WorkKind,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
     let mut preparation = Preparation::new(is_quiet);
@@ -71,7 +71,7 @@ impl Preparation {
         client: &mut Client,
         job: &mut SubmitRequest,
         dir: Option<&Path>,
-        work: Work,
+        work: WorkKind,
         who: &str,
     ) -> Result<Option<Sent>, CliError> {
         let messages = &mut self.messages;

@@ -22,7 +22,7 @@ use super::output::{Printer, print_done, say, table};
 use crate::jobs::follow::{is_passing, reconnect};
 use crate::output::time::{ago, now_unix_ms};
 use crate::submit::changes;
-use crate::submit::prepare::Work;
+use crate::submit::prepare::WorkKind;
 use api::Done;
 use api::job::JobDetails;
 use api::levers::SweepChange;
@@ -140,7 +140,7 @@ async fn changed_trials(
     output: Printer,
 ) -> Result<(Vec<String>, api::submit::SubmitRequest), CliError> {
     let mut job = changes::asked_for(&client.get::<JobDetails>(&format!("/jobs/{}", last_round(sweep))).await?)?;
-    Ok((changes::change(client, &mut job, given, dir, Work::Sweep, output.is_json()).await?.words(), job))
+    Ok((changes::change(client, &mut job, given, dir, WorkKind::Sweep, output.is_json()).await?.words(), job))
 }
 
 async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> Result<Exit, CliError> {

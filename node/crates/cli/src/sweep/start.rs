@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::counted;
 use crate::output::{Printer, fields, say, table_as_titled};
-use crate::submit::prepare::Work;
+use crate::submit::prepare::WorkKind;
 use crate::submit::{self, Submitted};
 use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
 use api::sweep_definition;
@@ -36,7 +36,8 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
         return output.finish(&preview, preview_text);
     }
     submit::cache::leave_out_definition(&mut job, submission.files(), &args.file);
-    let sent = submit::prepare_job(&mut client, &mut job, submission.files(), Work::Sweep, output.is_json()).await?;
+    let sent =
+        submit::prepare_job(&mut client, &mut job, submission.files(), WorkKind::Sweep, output.is_json()).await?;
     if args.dry_run {
         let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };
         return submit::forecast::finish(client, &request, (&preview, preview_text(&preview)), output).await;

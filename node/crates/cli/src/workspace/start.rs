@@ -17,7 +17,7 @@ use crate::named_user;
 use crate::output::{Printer, say};
 use crate::project::{self, ALL_SOURCES, Source};
 use crate::submit::changes;
-use crate::submit::prepare::{Work, prepare};
+use crate::submit::prepare::{WorkKind, prepare};
 
 #[derive(Serialize)]
 struct Started {
@@ -63,7 +63,7 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
         Err(error) if error.has_code(ErrorCode::NotFound) => {
             let mut job = new_job(args)?;
             args.options.apply(&mut job);
-            let sent = prepare(client, &mut job, args.dir.as_deref(), Work::Workspace, output.is_json()).await?;
+            let sent = prepare(client, &mut job, args.dir.as_deref(), WorkKind::Workspace, output.is_json()).await?;
             args.dir.iter().zip(sent).for_each(|(dir, sent)| name_missing_repository(dir, &sent.files));
             job
         }
@@ -73,7 +73,7 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
                 say(&format!("fnode: workspace {} keeps its files; {} is not copied again", args.name, dir.display()));
             }
             let mut job = earlier.clone();
-            changes::change(client, &mut job, &args.options, None, Work::Workspace, output.is_json()).await?;
+            changes::change(client, &mut job, &args.options, None, WorkKind::Workspace, output.is_json()).await?;
             // The same command opens a workspace that runs.
             if Options::of(&job) == Options::of(&earlier) { earlier } else { job }
         }

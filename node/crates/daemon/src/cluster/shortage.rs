@@ -7,6 +7,8 @@ use proto::job::StartFailure;
 use proto::problem::Shortage;
 use rustix::io::Errno;
 
+use crate::error::is_out_of_files;
+
 /// With fewer free descriptors, not even one job can be prepared and started.
 const FILES_FREE_MIN: usize = 16;
 
@@ -26,11 +28,6 @@ pub(crate) fn of_failure(failure: &StartFailure) -> Option<Shortage> {
     let StartFailure::System(text) = failure else { return None };
     let errors = [Errno::AGAIN, Errno::MFILE, Errno::NFILE].map(io::Error::from);
     errors.iter().find(|error| text.contains(&error.to_string())).and_then(of_error)
-}
-
-/// Whether an error says nothing about the file that was to be opened.
-pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
-    of_error(error) == Some(Shortage::OpenFiles)
 }
 
 fn of_error(error: &io::Error) -> Option<Shortage> {

@@ -20,7 +20,6 @@ use rustix::fs::OFlags;
 
 use crate::bundle;
 use crate::bundle::store_manifest;
-use crate::cluster::shortage::is_out_of_files;
 use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::{note_in_log, note_skipped};
 use crate::jobs::checkpoints::ending::{self, LastSave};
@@ -249,7 +248,9 @@ fn log(run: &LocalAttempt) -> Result<Option<StoredLog>, BlobError> {
     let path = layout::log_path(&run.context.home, run.attempt);
     let len = match job_files::open(&path, OFlags::RDONLY, 0).and_then(|log| log.metadata()) {
         Ok(metadata) => metadata.len(),
-        Err(source) if is_out_of_files(&source) => return Err(BlobError::Io { verb: "open", path, source }),
+        Err(source) if crate::error::is_out_of_files(&source) => {
+            return Err(BlobError::Io { verb: "open", path, source });
+        }
         Err(_) => 0,
     };
     if len == 0 {

@@ -7,7 +7,7 @@ use api::submit::laptop::{PreparationRequest, PreparationResponse};
 use axum::Json;
 use daemon::NodeHandle;
 use local::hidden_files::{self, JobInput};
-use local::saves::{self, Fetched};
+use local::saves::{self, FetchedResults};
 use local::selection::Selection;
 use local::variables::{VariableSearch, has_private_name};
 use proto::blob::FileKind;
@@ -25,7 +25,7 @@ pub(super) async fn answer(
 ) -> ApiResult<PreparationResponse> {
     let PreparationRequest { job, is_sweep, variables, fetched } = request;
     let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
-    let mut fetched = Fetched { files: fetched, ..Fetched::default() };
+    let mut fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
     for origin in BTreeSet::from_iter(fetched.files.values()) {
         fetched.options.extend(options_of(&node, origin).await.map(|options| (origin.clone(), options)));
     }

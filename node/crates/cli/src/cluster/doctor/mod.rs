@@ -21,7 +21,7 @@ use crate::jobs::follow::interruptible;
 use crate::options::of_values;
 use crate::output::{Printer, say};
 use crate::project::{self, Source};
-use crate::submit::prepare::{Work, prepare};
+use crate::submit::prepare::{WorkKind, prepare};
 use probes::{ProbeResult, Probes, finding};
 
 /// What the checks of one node have found.
@@ -62,7 +62,7 @@ async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Re
         args.dir.clone().unwrap_or_else(|| if options.has("packages") { ".".into() } else { empty.path().into() });
     let args = SubmitArgs { dir: Some(dir), command: vec!["true".to_owned()], options, ..SubmitArgs::default() };
     let mut job = crate::submit::request(&args)?;
-    prepare(client, &mut job, args.files(), Work::Job, output.is_json()).await?;
+    prepare(client, &mut job, args.files(), WorkKind::Job, output.is_json()).await?;
     Ok(job)
 }
 

@@ -15,7 +15,7 @@ use proto::sharing::BATCH_COMMAND;
 pub(crate) use proto::sharing::is_batch;
 use serde::Serialize;
 
-use super::prepare::Work;
+use super::prepare::WorkKind;
 use crate::args::SubmitArgs;
 use crate::client::Client;
 use crate::error::{CliError, plain};
@@ -79,7 +79,7 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
     }
     if is_dry_run {
         let mut job = super::request(&args)?;
-        super::prepare_job(&mut client, &mut job, args.files(), Work::Job, output.is_json()).await?;
+        super::prepare_job(&mut client, &mut job, args.files(), WorkKind::Job, output.is_json()).await?;
         let preview = (serde_json::json!({ "request": job }), "nothing was submitted".to_owned());
         let request = api::forecast::ForecastRequest { job: Some(job), ..Default::default() };
         return super::forecast::finish(client, &request, preview, output).await;

@@ -93,7 +93,7 @@ impl SocketPeer {
     /// Whether this node lacks the open files with which it would look at the process.
     #[must_use]
     pub fn cannot_be_examined(&self) -> bool {
-        let is_shortage = |errno: Errno| crate::cluster::shortage::is_out_of_files(&errno.into());
+        let is_shortage = |errno: Errno| crate::error::is_out_of_files(&errno.into());
         match &self.handle {
             Ok(handle) => rustix::io::fcntl_dupfd_cloexec(handle, 0).is_err_and(is_shortage),
             Err(errno) => is_shortage(*errno),

@@ -39,7 +39,7 @@ impl From<io::Error> for LiveFileProblem {
         match error.kind() {
             NotFound | NotADirectory | InvalidInput | InvalidFilename => Self::Missing,
             _ if is_link => Self::Missing,
-            _ if crate::cluster::shortage::is_out_of_files(&error) => Self::Unreadable(error.to_string()),
+            _ if crate::error::is_out_of_files(&error) => Self::Unreadable(error.to_string()),
             kind => Self::Unreadable(kind.to_string()),
         }
     }

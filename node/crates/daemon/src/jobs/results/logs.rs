@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-use crate::cluster::shortage::is_out_of_files;
-use crate::error::NodeError;
+use crate::error::{NodeError, is_out_of_files};
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::log_path;
