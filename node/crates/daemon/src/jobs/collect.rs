@@ -20,6 +20,7 @@ use rustix::fs::OFlags;
 
 use crate::bundle;
 use crate::bundle::store_manifest;
+use crate::error::is_out_of_files;
 use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::{note_in_log, note_skipped};
 use crate::jobs::checkpoints::ending::{self, LastSave};
@@ -75,7 +76,11 @@ pub(super) fn store_records(
     earlier: &Artifacts,
 ) -> Result<Collected, PackError> {
     let mut update = tracking::seal(jobs, run)?;
-    let (log, inline) = log(run)?.unzip();
+    let (log, inline) = match log(run) {
+        // The other nodes can only take a job that has not started here once its end is recorded.
+        Err(BlobError::Io { source, .. }) if finished.started_unix_ms == 0 && is_out_of_files(&source) => (None, None),
+        stored => stored?.unzip(),
+    };
     let mut inline = inline.unwrap_or_default();
     finished.log = log;
     earlier::add_artifacts(run, earlier.clone(), &mut update)?;
@@ -248,7 +253,7 @@ fn log(run: &LocalAttempt) -> Result<Option<StoredLog>, BlobError> {
     let path = layout::log_path(&run.context.home, run.attempt);
     let len = match job_files::open(&path, OFlags::RDONLY, 0).and_then(|log| log.metadata()) {
         Ok(metadata) => metadata.len(),
-        Err(source) if crate::error::is_out_of_files(&source) => {
+        Err(source) if is_out_of_files(&source) => {
             return Err(BlobError::Io { verb: "open", path, source });
         }
         Err(_) => 0,
