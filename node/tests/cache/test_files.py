@@ -280,6 +280,26 @@ class Files(unittest.TestCase):
                 """
             self.assertEqual(self.run_code(code).splitlines()[-1], "['1.bin']")
 
+    def test_a_call_does_not_take_the_file_of_a_process_that_has_ended_meanwhile(self):
+        code = """
+            import signal
+
+            @cache(ignore=["wait"])
+            def save(n, wait):
+                os.system("true"), wait(), os.system(f"cd out; echo x > {n}.bin")
+
+            os.makedirs("out")
+            stop = lambda: os.kill(os.getpid(), signal.SIGSTOP)
+            slow, quick = [multiprocessing.get_context("fork").Process(target=save, args=it) for it in ((1, stop), (2, int))]
+            slow.start(), os.waitid(os.P_PID, slow.pid, os.WSTOPPED)
+            quick.start(), quick.join()
+            os.kill(slow.pid, signal.SIGCONT), slow.join()
+            shutil.rmtree("out"), os.mkdir("out")
+            save(1, int)
+            print(os.listdir("out"))
+            """
+        self.assertEqual(self.run_code(code).splitlines()[-1], "['1.bin']")
+
     def test_a_file_that_is_extended_keeps_what_it_has(self):
         for change in ("write('all.bin', read('all.bin') + text)", "os.system(f'printf {text} >> all.bin')"):
             output = self.run_code(f"for text in 'abab': show(lambda text: {change}, text)")

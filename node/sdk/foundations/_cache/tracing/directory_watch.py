@@ -7,6 +7,7 @@ directories only once.
 from __future__ import annotations
 
 import os
+import re
 import struct
 import threading
 import time
@@ -45,6 +46,8 @@ _REUSE_S = 3.0
 _SKIPPED_NAMES = frozenset(("__pycache__", "node_modules", "site-packages"))
 # A directory with one of these names in it is an environment of Python or belongs to a node.
 _FOREIGN_MARKS = frozenset(("pyvenv.cfg", "conda-meta", "cache.sock"))
+# The name that events have for a file that was opened with `O_TMPFILE`.
+_NAMELESS_FILE = re.compile(r"#\d+")
 _FILE_LOCK = struct.Struct("hhqqi4x")
 _F_OFD_GETLK, _F_OFD_SETLK = 36, 37
 
@@ -96,6 +99,19 @@ class DirectoryWatch:
     def _has_neighbours(self) -> bool:
         """Whether another process computes in this working directory. Each of them holds a shared lock on it."""
         return self._lock_directory(_F_OFD_GETLK)
+
+    def meet_neighbours(self, listener: NativeFiles) -> None:
+        """A call begins. It learns of other processes that compute in this directory, and they learn of it.
+
+        Their locks are not enough: a process may write a file and end before the others read the event. So it opens a
+        file without a name. The kernel queues that event before those of its writes, and the directory stays as it is.
+        """
+        self.add(os.getcwd(), False)
+        if self._has_neighbours():
+            listener.has_company = True
+            # Without the right to write, or on a network file system, only the locks show a neighbour.
+            with suppress(OSError):
+                os.close(os.open(".", os.O_TMPFILE | os.O_WRONLY))
 
     def is_usable(self) -> bool:
         """Whether a further call can listen."""
@@ -207,6 +223,9 @@ class DirectoryWatch:
                     self._fail("the file system does not say in which directory they are")
                 elif ignored and is_own is not False and not mask & CHANGES and ignored.intersection([*paths, *links]):
                     continue
+                elif _NAMELESS_FILE.fullmatch(name) and not any(map(os.path.lexists, paths)):
+                    for listener in () if is_own else self.listeners:
+                        listener.has_company |= directory == self._inodes.get(self._working_directory)
                 elif name:
                     self._deliver(event, paths)
                 elif mask & READ:

@@ -160,6 +160,7 @@ class NativeFiles:
                 self.failure = str(error)
                 return
         with self._watching() as watch:
+            watch.meet_neighbours(self)
             root = self._project.root
             if root:
                 watch.add(root, root not in (untraced.variable("HOME"), os.sep, *named_paths.temporary_directories()))
