@@ -2,8 +2,10 @@
 
 import json
 import re
+import shutil
 
 import desk_case
+from desk_case import until
 
 SAVES = "mkdir -p outputs/final; echo 1 > outputs/final/weights; echo 2 > prepared"
 
@@ -25,6 +27,15 @@ class Anywhere:
         files, said = self.files_of_array(arguments=["outputs/final"])
         self.assertEqual(files, everything)
         self.assertIn("each job gets outputs/final/weights", said)
+
+    def test_an_array_knows_a_checkpoint_in_a_copy_of_the_directory(self):
+        self.write({"code": ""})
+        self.sh(f"{SAVES}; echo $FNODE_JOB | tee outputs/final/weights > outputs/last.ckpt", "--checkpoint=outputs")
+        self.project = shutil.copytree(self.project, self.project.with_suffix(".copy"), copy_function=shutil.copyfile)
+        files, said = self.files_of_array("--checkpoint=outputs")
+        self.assertEqual([path for path in files if path.startswith("./")], ["./prepared"])
+        self.assertRegex(said, "without the checkpoint in outputs, which was fetched from job [0-9a-f]{8}-")
+        self.assertNotIn("./outputs/last.ckpt", self.files_of_array()[0])
 
     def test_an_array_keeps_a_save_that_was_made_by_hand_and_names_it(self):
         self.write({"code": ""})
@@ -109,3 +120,48 @@ class WithNode(Anywhere, desk_case.DeskCase):
         start = "sweep", "start", "sweep.yaml", "--cpus=0.1"
         self.assertNotIn("in every trial", self.fnode(*start).stderr)
         self.assertIn("gives it 3 in every trial", self.fnode(*start, "--", "echo", "${args}", "--lr", "3").stderr)
+
+    def test_a_service_gets_the_variables_that_its_job_or_its_model_names(self):
+        self.write({"code.py": "# os.environ['THRESHOLD'], os.environ['DB_PASSWORD']"})
+        self.sh("true", "--name=trained")
+        self.fnode("model", "add", "with-code", ".")
+        shell = {"THRESHOLD": "0.9", "DB_PASSWORD": "made-up", "UNRELATED": "1"}
+        for name, verb, source in [
+            ("of-job", "start", "--job=trained"),
+            ("of-model", "start", "--model=with-code"),
+            ("updated", "update", "--job=trained"),
+        ]:
+            report = self.lab.shared / name
+            server = "--no-wait", "--cpus=0.1", "--", "sh", "-c", f"env > {report}.part; mv {report}.part {report}; sleep 600"
+            if verb == "update":
+                self.fnode("service", "start", name, "--no-wait", "--cpus=0.1", "--", "sleep", "600")
+            said = self.fnode("service", verb, name, source, *server, **shell).stderr
+            self.addCleanup(self.lab.call, "desk", "service", "remove", name, "--yes")
+            self.assertIn("does not get your DB_PASSWORD", said)
+            until(report.exists)
+            self.assertEqual([line for line in report.read_text().split() if line.split("=")[0] in shell], ["THRESHOLD=0.9"])
+
+    def test_earlier_work_names_the_headers_that_have_changed(self):
+        self.write({"job.sh": "#!/bin/sh\n#SBATCH --time=5 --output=out\ntrue\n"})
+        self.fnode("submit", "--name=batch", "--sbatch", "job.sh")
+        self.fnode("schedule", "add", "@yearly", "--name=yearly-batch", "--sbatch", "job.sh")
+        changes = [("job", "rerun", "batch", "--name=again", "--fresh", "."), ("schedule", "edit", "yearly-batch", ".")]
+        self.write({"job.sh": "#!/bin/sh\n#SBATCH -t 5 -o out\necho other\n"})
+        for change in changes:
+            self.assertNotIn("keeps its earlier", self.fnode(*change).stderr)
+        self.write({"job.sh": "#!/bin/sh\n#SBATCH --time=9 --array=1-2\necho other\n"})
+        for change in changes:
+            self.assertIn("job.sh has changed #SBATCH --array, --output, --time;", self.fnode(*change).stderr)
+
+    def test_a_pipeline_that_is_read_again_names_its_changed_variables(self):
+        self.write({"code.py": "# DROPOUT, WARMUP", "pipeline.yaml": '{"steps": {"only": {"command": "false", "cpus": 0.1}}}'})
+        self.fnode("pipeline", "run", "pipeline.yaml", "--name=again", "--wait", code=1, DROPOUT="0.9", WARMUP="5")
+        self.fnode("schedule", "add", "@yearly", "--name=steps", "--pipeline", "pipeline.yaml", DROPOUT="0.9", WARMUP="5")
+        for change in ("pipeline", "retry", "again", "--fresh"), ("schedule", "edit", "steps", "."):
+            self.assertIn("gets a new value of DROPOUT, no longer gets WARMUP", self.fnode(*change, DROPOUT="0.5").stderr)
+
+    def test_a_rerun_without_new_files_names_a_variable_that_differs(self):
+        self.write({"code.py": "# DROPOUT"})
+        self.sh("true", "--name=dropout", DROPOUT="0.9")
+        self.assertNotIn("keeps its earlier", self.fnode("job", "rerun", "dropout").stderr)
+        self.assertIn("keeps its earlier DROPOUT", self.fnode("job", "rerun", "dropout", DROPOUT="0.5").stderr)

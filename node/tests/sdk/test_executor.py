@@ -49,6 +49,11 @@ class Calls(Lab):
         with self.assertRaisesRegex(RuntimeError, "after shutdown"):
             pool.submit(abs, 1)
 
+    def test_no_call_continues_the_checkpoint_of_another(self):
+        command = "echo step >> outputs/steps; cat outputs/steps"
+        with foundations.Executor(cpus=0.5, checkpoint="outputs") as pool:
+            self.assertEqual(list(pool.map(subprocess.getoutput, [command] * 40)), ["step"] * 40)
+
     def test_calls_of_one_job_do_not_see_each_other_s_changes(self):
         pool, pop = self.executor(), list.pop
         for size in (3, 5000):

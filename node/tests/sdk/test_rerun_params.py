@@ -98,3 +98,11 @@ class Reruns(unittest.TestCase):
             self.assertIn("had the value of the parameter lr", self.said)
         self.start("job", "rerun", positional, "--params", '{"lr": 0.7}', "--", "true", "0.7")
         self.assertNotIn("parameter", self.said)
+
+    def test_an_option_that_may_be_a_parameter_under_another_name_is_named(self):
+        for job in self.submit(), self.start("submit", "--", *COMMAND):
+            for change, name in [("-b 4", "batch_size"), ("-b4", "batch_size"), ("--learning-rate=4", "lr"), ("--ta new", "tag")]:
+                self.start("job", "rerun", job, "--", *change.split())
+                self.assertRegex(self.said, f"still listed with the earlier .*{name}")
+            self.start("job", "rerun", job, "--", "--epochs", "3", "--lr", "-1")
+            self.assertNotIn("still listed", self.said)

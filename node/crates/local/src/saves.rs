@@ -23,6 +23,23 @@ pub struct FetchedResults {
     pub options: BTreeMap<String, JobOptions>,
 }
 
+/// The content of the `files` that may be checkpoints, and that no record knows as `fetched`. The directory may be a
+/// copy, or another program has fetched them. Before many jobs get them, the node searches the jobs that wrote them.
+#[must_use]
+pub fn of_unknown_origin(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> BTreeMap<String, String> {
+    let options = options_of(job, files);
+    let mut unknown = BTreeMap::new();
+    for file in files.files.iter().filter(|file| !fetched.files.contains_key(&file.path)) {
+        if let FileKind::File { content, .. } = file.kind
+            && (looks_like_save(&file.path)
+                || (!saves_everything(&options) && place_of(&options, &file.path).is_some()))
+        {
+            unknown.insert(file.path.clone(), content.to_string());
+        }
+    }
+    unknown
+}
+
 /// Applies the rule to the `files` of one job, or of the many jobs of an array or a sweep. Returns the warnings.
 pub fn apply(job: &SubmitRequest, is_many: bool, files: &mut Manifest, fetched: &FetchedResults) -> Vec<String> {
     let mut all = if is_many { leave_out(job, files, fetched) } else { Vec::new() };

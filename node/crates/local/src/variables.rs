@@ -18,7 +18,7 @@ use crate::selection::ReadText;
 const OF_MACHINE: &str = "PATH HOME USER USERNAME LOGNAME SHELL SHLVL PWD OLDPWD TMPDIR TMP TEMP TERM TERM_ COLORTERM \
     COLUMNS LINES LANG LANGUAGE LC_ TZ DISPLAY HOSTNAME EDITOR VISUAL BROWSER PAGER LESS MAIL TMUX TMUX_ CI NO_COLOR \
     CONTAINER SESSION_MANAGER DESKTOP_SESSION COMMAND_MODE HTTP_PROXY HTTPS_PROXY NO_PROXY VIRTUAL_ENV LD_ XDG_ SSH_ \
-    CONDA_ SLURM_ CUDA_HOME CUDA_VISIBLE_DEVICES HF_HOME TORCH_HOME NCCL_VERSION WANDB_SERVICE PYTHONUNBUFFERED \
+    CONDA_ SLURM_ SBATCH_ CUDA_HOME CUDA_VISIBLE_DEVICES HF_HOME TORCH_HOME NCCL_VERSION WANDB_SERVICE PYTHONUNBUFFERED \
     FOUNDATIONS_ FNODE_ OS PUBLIC USERPROFILE APPDATA LOCALAPPDATA NUMBER_OF_PROCESSORS PROCESSOR_";
 /// Variables that a node sets for the resources of one job. If that job submits another one, they do not fit.
 const OF_NODE: &str = "OMP_NUM_THREADS NUMBA_NUM_THREADS RAYON_NUM_THREADS POLARS_MAX_THREADS LOKY_MAX_CPU_COUNT \
@@ -78,6 +78,23 @@ impl VariableSearch {
     }
 }
 
+/// A pipeline that is read again gets the variables of the present shell. This names those that differ in `steps`,
+/// each of which has its earlier and its new job.
+pub fn changes_of_pipeline<'a>(steps: impl Iterator<Item = (&'a SubmitRequest, &'a SubmitRequest)>) -> Option<String> {
+    let mut changes = BTreeSet::new();
+    for (old, new) in steps {
+        for name in old.env.keys().chain(new.env.keys()).filter(|name| is_of_user(name)) {
+            match (old.env.get(name), new.env.get(name)) {
+                (Some(_), None) => changes.insert(format!("no longer gets {name}")),
+                (old, new) if old != new => changes.insert(format!("gets a new value of {name}")),
+                _ => false,
+            };
+        }
+    }
+    let changes = Vec::from_iter(changes).join(", ");
+    (!changes.is_empty()).then(|| format!("with your shell and its file as they are now, the pipeline {changes}"))
+}
+
 /// Whether a variable can be a setting of the user's work.
 #[must_use]
 pub fn is_of_user(name: &str) -> bool {
@@ -127,7 +144,9 @@ fn mentions(text: &str, wanted: &HashSet<String>) -> BTreeSet<String> {
     found.map(|(word, _)| word.to_owned()).collect()
 }
 
-fn sources(files: &Manifest) -> Vec<&ManifestFile> {
+/// The files in which the names of variables are searched.
+#[must_use]
+pub fn sources(files: &Manifest) -> Vec<&ManifestFile> {
     let all = files.files.iter().filter(|file| is_source(file) && !file.path.starts_with(".fnode."));
     let (mut sources, mut others): (Vec<_>, Vec<_>) = all.partition(|it| Path::new(&it.path).extension().is_some());
     others.retain(|file| !is_in_repository(&file.path));

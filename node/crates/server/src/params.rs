@@ -5,7 +5,7 @@
 //! `{"lr": 0.7}`. A trial also gets its parameters into its command, as in its sweep. A changed parameter that the
 //! command still contradicts is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::ErrorBody;
 use api::job::command_options;
@@ -22,7 +22,12 @@ use crate::trial_spec::command_of_trial;
 pub(crate) fn keep_together(group: &GroupSpec, earlier: &GroupSpec, rerun: &mut RerunRequest) -> Result<(), ErrorBody> {
     let options = rerun.options()?;
     let text = if options.has("params") { options.value("params") } else { Some(earlier.params_json.as_str()) };
-    let Ok(given) = serde_json::from_str::<Value>(text.unwrap_or_default()) else { return Ok(()) };
+    let given = serde_json::from_str::<Value>(text.unwrap_or_default());
+    if !options.has("params") {
+        let params = given.as_ref().unwrap_or(&Value::Null);
+        warn_about_other_names(&earlier.command, &new_command(earlier, rerun), params);
+    }
+    let Ok(given) = given else { return Ok(()) };
     let mut old_params: Value = serde_json::from_str(&earlier.params_json).unwrap_or_default();
     let mut old_command = earlier.command.clone();
     let keeps_command = rerun.command.is_none();
@@ -199,6 +204,37 @@ fn warn_about_unnamed((old_command, old_params): (&[String], &Value), (command, 
             ));
         }
     }
+}
+
+/// A new option may be another name of a listed parameter, as `-l` or `--learning-rate` can be for `--lr`.
+fn warn_about_other_names(old_command: &[String], command: &[String], params: &Value) {
+    let labels = |command| words(command).into_iter().map(|word| word.trim_end_matches('='));
+    let mut listed: BTreeSet<String> = pointers(params).into_keys().collect();
+    listed.extend(command_options(command).into_keys().filter(|name| command_options(old_command).contains_key(name)));
+    for label in labels(command).filter(|label| label.starts_with('-') && labels(old_command).all(|old| old != *label))
+    {
+        let name = label.trim_start_matches('-').replace('-', "_");
+        if listed.contains(&name) || !name.starts_with(char::is_alphabetic) {
+            continue;
+        }
+        // A single letter can stand for any name, and its value can follow it at once, as in `-l4`.
+        let is_short = !label.starts_with("--");
+        let similar = listed.iter().filter(|it| is_short || abbreviates(&name, it) || abbreviates(it, &name));
+        let similar: Vec<&str> = similar.map(String::as_str).collect();
+        if !similar.is_empty() {
+            tell_caller(format!(
+                "warning: the job is still listed with the earlier {}; if {label} changes a parameter, use the \
+                 parameter's own name for it",
+                similar.join(", ")
+            ));
+        }
+    }
+}
+
+/// Whether `short` has the first letter of `long` and further ones in their order, as `bs` has of `batch_size`.
+fn abbreviates(short: &str, long: &str) -> bool {
+    let mut letters = long.chars();
+    short.chars().next() == long.chars().next() && short.chars().all(|letter| letters.any(|other| other == letter))
 }
 
 /// The words of a command and of a script in it. The name in `name=value` keeps its sign.

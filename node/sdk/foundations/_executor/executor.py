@@ -102,7 +102,8 @@ class Executor(concurrent.futures.Executor):
 
         :param timeout: seconds from now after which the iterator raises `concurrent.futures.TimeoutError`.
         :param chunksize: number of calls that one job runs. By default, up to 32 calls get a job each, and more calls
-            are divided so that there are eight jobs for each one that the cluster can run at a time.
+            are divided so that there are eight jobs for each one that the cluster can run at a time. The calls of a
+            job share its directory. With `checkpoint`, each call gets a job by default.
         :param buffersize: maximum number of jobs whose results were not read yet. The items are then read as they are
             needed, and the default of `chunksize` is 1.
         :raises SubmissionError: a call cannot be pickled.
@@ -156,9 +157,10 @@ class Executor(concurrent.futures.Executor):
         return self._pool
 
     def _chunksize(self, pool: Pool, calls: int) -> int:
-        if calls <= _JOBS_MIN:
-            return 1
         job = pool.submitter.job
+        # The calls of one job share its directory, so each would continue the checkpoint of the one before.
+        if calls <= _JOBS_MIN or job.get("checkpoint"):
+            return 1
         slots = self._limit or submitter.count_slots(job["cpu_milli"] / 1000, job["memory_bytes"], job["gpus"])
         return math.ceil(calls / max(_JOBS_MIN, _JOBS_PER_SLOT * slots))
 

@@ -159,6 +159,10 @@ class FnodeBackend(AutoBatchingMixin, ParallelBackendBase):
             array[places] = values
         return results
 
+    def compute_batch_size(self) -> int:
+        """The calls of a batch share a directory, so each would continue the checkpoint of the one before."""
+        return 1 if self._options.get("checkpoint") else int(super().compute_batch_size())
+
     def batch_completed(self, batch_size: int, duration: float) -> None:
         """Adapts the size of batches to the time that one has run. joblib's `duration` includes its wait for a CPU."""
         super().batch_completed(batch_size, getattr(self._last, "seconds", duration))

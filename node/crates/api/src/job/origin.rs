@@ -1,5 +1,7 @@
 //! Where a file comes from: the job that wrote it, and the jobs that made the inputs of that job.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,6 +17,22 @@ pub struct OriginQuery {
     pub job: String,
     /// The jobs of this project come before those of others.
     pub project: String,
+}
+
+/// Files whose writers are searched.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct WritersRequest {
+    /// The BLAKE3 hash of the file at each path.
+    pub files: BTreeMap<String, String>,
+    /// The jobs of this project come before those of others.
+    pub project: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WritersResponse {
+    /// For each path, a job that has written this content there. Paths without such a job are missing.
+    pub jobs: BTreeMap<String, String>,
 }
 
 /// The origin of a file or of a job. It has only jobs that the caller can read.

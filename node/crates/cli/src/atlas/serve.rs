@@ -26,7 +26,7 @@ use crate::service::{self, requests};
 use api::error::ErrorCode;
 use api::job::JobDetails;
 use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, name_from};
-use api::service::{RevisionRequest, ServiceDetails, ServiceStatus, StartServiceRequest, UpdateServiceRequest};
+use api::service::{ServiceDetails, ServiceStatus, StartServiceRequest, UpdateServiceRequest};
 use yaml::ConfigError;
 
 pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Console) -> Result<Exit, AtlasError> {
@@ -39,8 +39,9 @@ pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Co
                 }
                 found => found?,
             };
-            let revision = RevisionRequest { from_job, ..RevisionRequest::default() };
             let project = project::here(project_name.as_deref(), Source::Job..=Source::File)?.unwrap_or_default();
+            let options = RevisionOptions { job: Some(from_job), ..RevisionOptions::default() };
+            let revision = requests::first(&mut client, &options, &project, false).await?;
             start(&mut client, &StartServiceRequest { project, revision, ..Default::default() }, console).await
         }
         ServeCommand::Stop { model_name } => {

@@ -8,8 +8,8 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
+use crate::submit::changes;
 use crate::submit::prepare::WorkKind;
-use crate::submit::{changes, sbatch};
 use api::job::JobDetails;
 use api::submit::{RerunRequest, SubmitResponse, check_takes_arguments};
 
@@ -30,9 +30,6 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
         changes::change(&mut client, &mut job, &args.options, args.fresh.as_deref(), work, output.is_json())
             .await?
             .words();
-    if sbatch::is_batch(&earlier.line.command) && args.options.has("cpus memory gpus nodes array signal") {
-        say("fnode: warning: the script keeps its earlier SLURM_* variables; for new ones, use fnode submit --sbatch");
-    }
     if let Some(dir) = &args.fresh {
         let shown = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.clone());
         say(&format!("fnode: the job runs with the files of {}", shown.display()));

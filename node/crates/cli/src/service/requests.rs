@@ -4,14 +4,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::args::{PolicyOptions, RevisionOptions, ScalingOptions};
-use crate::client::Client;
+use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::jobs::find_job::find_job;
 use crate::output::say;
 use crate::submit::changes;
 use crate::submit::prepare::{WorkKind, prepare};
+use api::job::JobDetails;
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
 use api::submit::{Packages, SubmitRequest};
+use api::version::AssetDetails;
 
 const MANIFEST: &str = "foundations_package_manifest.yaml";
 
@@ -25,7 +27,8 @@ pub(crate) async fn first(
     let (user, project, command) = (crate::named_user(), project.to_owned(), options.command.clone());
     let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
     crate::options::with_params(&options.replica)?.apply(&mut job);
-    prepare(client, &mut job, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
+    let work = WorkKind::Service { stored: &stored_code(client, options).await };
+    prepare(client, &mut job, options.dir.as_deref(), work, is_quiet).await?;
     revision(client, options, job, is_quiet).await
 }
 
@@ -42,12 +45,29 @@ pub(crate) async fn next(
         command: options.command.clone(),
         ..earlier.request()
     };
-    let given =
-        changes::change(client, &mut job, &options.replica, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
+    let work = WorkKind::Service { stored: &stored_code(client, options).await };
+    let given = changes::change(client, &mut job, &options.replica, options.dir.as_deref(), work, is_quiet).await?;
     let SubmitRequest { bundle, environment, checkout, command, .. } = job;
     let job = SubmitRequest { bundle, environment, checkout, command, cpu_milli: 0, ..SubmitRequest::default() };
     let revision = revision(client, options, job, is_quiet).await?;
     Ok(UpdateServiceRequest { revision, options: given.words(), ..UpdateServiceRequest::default() })
+}
+
+/// The ids of the manifests with the files of `--job` and `--model`. The node refuses what does not exist.
+async fn stored_code(client: &mut Client, options: &RevisionOptions) -> Vec<String> {
+    let mut manifests = Vec::new();
+    if let Some(job) = &options.job
+        && let Ok(id) = find_job(client, job).await
+        && let Ok(JobDetails { bundle: Some(bundle), .. }) = client.get(&format!("/jobs/{}", segment(&id))).await
+    {
+        manifests.push(bundle.manifest);
+    }
+    for model in &options.models {
+        if let Ok(AssetDetails { version, .. }) = client.get(&format!("/models/{}", segment(model))).await {
+            manifests.push(version.hash);
+        }
+    }
+    manifests
 }
 
 async fn revision(

@@ -67,7 +67,7 @@ impl Directories {
         client: &mut Client,
         dir: &Path,
         job: &SubmitRequest,
-        work: WorkKind,
+        work: WorkKind<'_>,
         is_quiet: bool,
     ) -> Result<&mut HashedDirectory, CliError> {
         let choices = Choices::of(&job.env);

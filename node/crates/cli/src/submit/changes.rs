@@ -1,16 +1,15 @@
-//! Changes earlier work: a rerun, another round of a sweep, a schedule, a service or a workspace. With a directory, the
-//! work goes through the [preparation](super::prepare) again. Without one, it keeps its files and its variables.
+//! Changes earlier work: a rerun, another round of a sweep, a schedule, a service or a workspace. With other code, the
+//! work goes through the [preparation](super::prepare) again. Otherwise, it keeps its files and its variables.
 
 use std::path::Path;
 
 use api::job::JobDetails;
 use api::options::Options;
 use api::submit::{Choices, Packages, SubmitRequest};
-use http_body_util::BodyExt as _;
 use local::package_files::PackageFiles;
-use proto::Manifest;
 
 use super::prepare::{WorkKind, prepare};
+use super::{sbatch, stored, variables};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::options::{note_replaced, of_values, of_words, with_params};
@@ -31,7 +30,7 @@ pub(crate) async fn change(
     job: &mut SubmitRequest,
     given: &Options,
     dir: Option<&Path>,
-    work: WorkKind,
+    work: WorkKind<'_>,
     is_quiet: bool,
 ) -> Result<Options, CliError> {
     let mut given = with_params(given)?;
@@ -46,15 +45,16 @@ pub(crate) async fn change(
     }
     note_replaced(job, &given);
     given.apply(job);
-    let Some(dir) = dir else {
+    variables::name_kept(dir, job, &given);
+    sbatch::name_kept(client, dir, job, &given).await;
+    if dir.is_none() && !matches!(work, WorkKind::Service { stored: [_, ..] }) {
         if let Some(image) = given.value("image") {
             crate::image::make_ready(client, image, &job.project, is_quiet).await?;
         }
         return Ok(given);
-    };
-    super::variables::name_kept(dir, job, &given);
+    }
     let before = Options::of(job).words();
-    prepare(client, job, Some(dir), work, is_quiet).await?;
+    prepare(client, job, dir, work, is_quiet).await?;
     let mut added = Options::of(job).words();
     added.retain(|word| !before.contains(word) && (word.starts_with("--env=") || word.starts_with("--python=")));
     Ok(given.then(&of_words(&added)?))
@@ -69,23 +69,14 @@ async fn ignored_its_packages(client: &mut Client, job: &SubmitRequest, dir: &Pa
     {
         return None;
     }
-    let files = manifest(client, &job.bundle).await?;
+    let files = stored::manifest(client, &job.bundle).await?;
     let found = super::environment(&files, dir, job).ok()?.0?;
-    let text = blob(client, &found.content).await?;
+    let text = stored::text(client, &files, &found.path).await?.into_bytes();
     Some(
         PackageFiles::of(&files)
-            .for_job(job, &|path| Some(if path == Path::new(&found.path) { text.to_vec() } else { Vec::new() }))
+            .for_job(job, &|path| Some(if path == Path::new(&found.path) { text.clone() } else { Vec::new() }))
             .ok()?
             .0
             .is_some(),
     )
-}
-
-pub(super) async fn manifest(client: &mut Client, id: &str) -> Option<Manifest> {
-    proto::codec::decode(&blob(client, id).await?).ok()
-}
-
-async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {
-    let response = client.open(&format!("/blobs/{id}")).await;
-    Some(response.ok()?.into_body().collect().await.ok()?.to_bytes())
 }

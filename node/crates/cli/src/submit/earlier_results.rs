@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::job::JobDetails;
+use api::job::origin::{WritersRequest, WritersResponse};
 use api::submit::SubmitRequest;
 use local::saves::{self, FetchedResults};
 use proto::Manifest;
@@ -22,18 +23,27 @@ pub(super) async fn apply(
     dir: &Path,
     files: &mut Manifest,
     job: &SubmitRequest,
-    work: WorkKind,
+    work: WorkKind<'_>,
 ) -> Vec<String> {
     let is_many = work == WorkKind::Sweep || !job.array.is_empty();
     let mut fetched = FetchedResults { files: fetched_among(dir, files), ..FetchedResults::default() };
     if work == WorkKind::Resumed {
         return Vec::from_iter(saves::hidden_by_resume(job, files, &fetched));
     }
+    let mut warnings = Vec::new();
+    let unknown = saves::of_unknown_origin(job, files, &fetched);
+    if is_many && !unknown.is_empty() {
+        match client.post("/origins", &WritersRequest { files: unknown, project: job.project.clone() }).await {
+            Ok(WritersResponse { jobs }) => fetched.files.extend(jobs),
+            Err(error) => warnings.push(format!("the jobs may get the checkpoint of another job: {error}")),
+        }
+    }
     let newest_first = BTreeSet::from_iter(fetched.files.values()).into_iter().rev();
     for origin in newest_first.take(if is_many { usize::MAX } else { ASKED_MAX }) {
         fetched.options.extend(options_of(client, origin).await.map(|options| (origin.clone(), options)));
     }
-    saves::apply(job, is_many, files, &fetched)
+    warnings.extend(saves::apply(job, is_many, files, &fetched));
+    warnings
 }
 
 /// `None` if the job was deleted, or belongs to another cluster.

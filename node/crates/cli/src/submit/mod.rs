@@ -21,6 +21,7 @@ pub(crate) mod path_hints;
 pub(crate) mod prepare;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
+mod stored;
 mod variables;
 
 use std::path::Path;
@@ -122,7 +123,7 @@ pub(crate) async fn prepare_job(
     client: &mut Client,
     job: &mut SubmitRequest,
     dir: Option<&Path>,
-    work: WorkKind,
+    work: WorkKind<'_>,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
     for dependency in &mut job.after {
@@ -301,6 +302,13 @@ fn check_directory(dir: &Path) -> Result<(), CliError> {
     let error = match std::fs::metadata(dir) {
         Ok(meta) if meta.is_dir() => return Ok(()),
         Ok(_) => blobs::PackError::NotADirectory(dir.to_owned()),
+        Err(_) if dir.to_string_lossy().contains('=') => {
+            let what = format!("no such directory: {}", dir.display());
+            return Err(CliError::usage(
+                what,
+                "if it is a further value, repeat its option, as in --env A=1 --env B=2",
+            ));
+        }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => blobs::PackError::NotFound(dir.to_owned()),
         Err(source) => blobs::PackError::Unreadable { path: dir.to_owned(), source },
     };

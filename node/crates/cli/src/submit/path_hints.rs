@@ -45,7 +45,7 @@ pub(super) async fn find(client: &mut Client, dir: &Path, files: &Manifest, job:
 /// Names a path in the command or the `log` of a failed job that `dir` had before, and that the job did not get.
 pub(super) async fn not_sent(client: &mut Client, dir: &Path, job: &JobDetails, log: &str) -> Option<String> {
     let asked = super::changes::asked_for(job).ok()?;
-    let files = super::changes::manifest(client, &job.bundle.as_ref()?.manifest).await?;
+    let files = super::stored::manifest(client, &job.bundle.as_ref()?.manifest).await?;
     let inputs = local::hidden_files::inputs(&asked);
     let submitted = UNIX_EPOCH + Duration::from_millis(job.line.submitted_unix_ms);
     let dir = dir.canonicalize().ok()?;

@@ -20,9 +20,11 @@ use crate::output::{clean, say};
 
 /// What becomes of a job that is prepared.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WorkKind {
-    /// It runs as it is, as a job, a service or the job of a schedule.
+pub(crate) enum WorkKind<'a> {
+    /// It runs as it is, as a job or the job of a schedule.
     Job,
+    /// It also runs the code of a job or of models. `stored` has the ids of their manifests.
+    Service { stored: &'a [String] },
     /// It continues the checkpoint of an earlier job.
     Resumed,
     /// Trials or calls are made from it.
@@ -36,7 +38,7 @@ pub(crate) async fn prepare(
     client: &mut Client,
     job: &mut SubmitRequest,
     dir: Option<&Path>,
-    work: WorkKind,
+    work: WorkKind<'_>,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
     let mut preparation = Preparation::new(is_quiet);
@@ -71,7 +73,7 @@ impl Preparation {
         client: &mut Client,
         job: &mut SubmitRequest,
         dir: Option<&Path>,
-        work: WorkKind,
+        work: WorkKind<'_>,
         who: &str,
     ) -> Result<Option<Sent>, CliError> {
         let messages = &mut self.messages;
@@ -81,29 +83,36 @@ impl Preparation {
             crate::image::make_ready(client, image, &job.project, self.is_quiet).await?;
         }
         messages.warn(launchers::find_in(dir, job));
+
+        // 2. A service gets the variables that the code of its job or its models names.
+        if let WorkKind::Service { stored } = work {
+            for id in stored {
+                messages.warn(self.variables.apply_stored(client, id, job).await);
+            }
+        }
         let Some(dir) = dir else {
             messages.warn(local::saves::warnings(job, &Manifest::default(), &Default::default()));
             self.variables.apply(None, &Manifest::default(), job);
             return Ok(None);
         };
 
-        // 2. The directory is hashed. `--files` and `--writes` choose among its files.
+        // 3. The directory is hashed. `--files` and `--writes` choose among its files.
         let directory = self.directories.read(client, dir, job, work, self.is_quiet).await?;
         let mut files = chosen_files::narrow(dir, directory.files(), job)?;
 
-        // 3. Trials and the jobs of an array lose the checkpoints that were fetched from other jobs.
+        // 4. Trials and the jobs of an array lose the checkpoints that were fetched from other jobs.
         messages.warn(earlier_results::apply(client, dir, &mut files, job, work).await);
 
-        // 4. The node gets the files that it lacks. They show which Python environment the job needs.
+        // 5. The node gets the files that it lacks. They show which Python environment the job needs.
         let sent = directory.send(client, files, job, messages, self.is_quiet).await?;
         let (environment, note) = super::environment(&sent.files, dir, job)?;
         messages.note(note.filter(|_| !self.is_quiet));
         job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
 
-        // 5. The job gets the variables that these files name.
+        // 6. The job gets the variables that these files name.
         self.variables.apply(Some(dir), &sent.files, job);
 
-        // 6. The user learns what the job will miss, or do differently.
+        // 7. The user learns what the job will miss, or do differently.
         messages.warn(chosen_files::check(dir, &sent.files, job, who)?);
         messages.warn(hidden_files::find(client, dir, job).await);
         messages.warn(bundle_warnings::outside_links(&sent.files, job));

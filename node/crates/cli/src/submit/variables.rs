@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 
 use api::options::Options;
 use api::submit::SubmitRequest;
+use local::selection::ReadText;
 use local::variables::{VariableSearch, has_private_name, is_of_user, words};
 use proto::Manifest;
 use proto::blob::{os_path, path_text, relative_target};
 
 use super::desk::read;
+use super::stored;
+use crate::client::Client;
 use crate::output::say;
 
 /// In a value such as `host=db password=…`, a word with one of these endings comes before a credential.
@@ -46,7 +49,27 @@ impl ShellVariables {
         if let Some(path) = job.env.get("PYTHONPATH").map(|path| relative(dir, job, path)) {
             job.env.insert("PYTHONPATH".to_owned(), path);
         }
-        for name in self.search.missing(job, files, &|path| read(&dir.join(os_path(path)))) {
+        self.pass(dir, files, &|path| read(&dir.join(os_path(path))), job);
+    }
+
+    /// Like [`Self::apply`], for the files of the manifest `id`, which the cluster has. Returns a warning.
+    pub(super) async fn apply_stored(
+        &mut self,
+        client: &mut Client,
+        id: &str,
+        job: &mut SubmitRequest,
+    ) -> Option<String> {
+        let Some((files, texts)) = stored::sources(client, id).await else {
+            return Some(
+                "its code could not be searched for your variables; pass those that it reads with --env".into(),
+            );
+        };
+        self.pass(Path::new("."), &files, &|path| texts.get(path).cloned().unwrap_or_default(), job);
+        None
+    }
+
+    fn pass(&mut self, dir: &Path, files: &Manifest, read: ReadText<'_>, job: &mut SubmitRequest) {
+        for name in self.search.missing(job, files, read) {
             let Some(value) = for_job(dir, job, &name, &self.values[&name]) else { continue };
             if has_private_name(&name) || is_private(&value) {
                 self.withheld.insert(name);
@@ -77,13 +100,14 @@ impl ShellVariables {
     }
 }
 
-/// Earlier work keeps its variables when it gets the files of `dir`. This names those that the shell has differently,
-/// unless they are `given` anew.
-pub(super) fn name_kept(dir: &Path, job: &SubmitRequest, given: &Options) {
+/// Earlier work keeps its variables. This names those that the shell has differently, unless they are `given` anew.
+/// With the new files of `dir`, it also names those that the shell lacks.
+pub(super) fn name_kept(dir: Option<&Path>, job: &SubmitRequest, given: &Options) {
     let given = given.request().env;
     let mut kept = Vec::new();
     for (name, value) in job.env.iter().filter(|(name, _)| is_of_user(name) && !given.contains_key(*name)) {
-        if std::env::var(name).ok().and_then(|own| for_job(dir, job, name, &own)).as_ref() != Some(value) {
+        let own = std::env::var(name).ok().and_then(|own| for_job(dir.unwrap_or(Path::new(".")), job, name, &own));
+        if own.map_or(dir.is_some(), |own| own != *value) {
             kept.push(name.as_str());
         }
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::job::origin::WritersRequest;
 use api::submit::laptop::{PreparationRequest, PreparationResponse};
 use axum::Json;
 use daemon::NodeHandle;
@@ -16,16 +17,25 @@ use proto::{Manifest, ManifestFile};
 
 use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::handlers::jobs::origin;
 use crate::lookup::{job_id, job_records};
 use crate::submission::{bundle_of, reuse::text_of};
+use crate::writers::WriterIndex;
 
 pub(super) async fn answer(
     node: NodeHandle,
+    index: WriterIndex,
     ValidJson(request): ValidJson<PreparationRequest>,
 ) -> ApiResult<PreparationResponse> {
     let PreparationRequest { job, is_sweep, variables, fetched } = request;
     let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
     let mut fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
+    let is_many = is_sweep || !job.array.is_empty();
+    let unknown = saves::of_unknown_origin(&job, &all, &fetched);
+    if is_many && !unknown.is_empty() {
+        let request = WritersRequest { files: unknown, project: job.project.clone() };
+        fetched.files.extend(origin::of_files(index, ValidJson(request)).await?.0.jobs);
+    }
     for origin in BTreeSet::from_iter(fetched.files.values()) {
         fetched.options.extend(options_of(&node, origin).await.map(|options| (origin.clone(), options)));
     }
@@ -37,7 +47,7 @@ pub(super) async fn answer(
         let read = |path: &str| text_of(&node, &all, path);
         let chosen = Selection::of(all.clone(), &job, &read)?.files;
         let mut files = chosen.clone();
-        warnings.extend(saves::apply(&job, is_sweep || !job.array.is_empty(), &mut files, &fetched));
+        warnings.extend(saves::apply(&job, is_many, &mut files, &fetched));
         let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
         let missing = VariableSearch::new(variables).missing(&job, &files, &read);
         let (private_variables, variables) = missing.into_iter().partition(|name| has_private_name(name));

@@ -25,6 +25,10 @@ pub(super) struct SavedRequest {
 }
 
 impl SavedRequest {
+    pub(super) fn as_defined(&self) -> &SubmitRequest {
+        self.defined.as_ref().unwrap_or(&self.job)
+    }
+
     /// The saved request of a step that is defined as `job` now. Also returns whether only its files have changed.
     pub(super) fn redefined(&self, job: SubmitRequest, sweep: Option<serde_json::Value>) -> (Self, bool) {
         let without_files = |job: &SubmitRequest| SubmitRequest {
@@ -34,7 +38,7 @@ impl SavedRequest {
             env: user_variables(job),
             ..job.clone()
         };
-        let old = self.defined.as_ref().unwrap_or(&self.job);
+        let old = self.as_defined();
         let is_unchanged = without_files(old) == without_files(&job) && self.sweep == sweep;
         let versions = if is_unchanged || self.job.inputs == job.inputs { self.versions.clone() } else { Vec::new() };
         let mut new = Self { job: job.clone(), versions, sweep, defined: None };
@@ -51,7 +55,7 @@ impl SavedRequest {
 
     /// If this differs after a change of the definition, earlier checkpoints and trials are those of other work.
     pub(super) fn work(&self) -> impl PartialEq {
-        let job = self.defined.as_ref().unwrap_or(&self.job);
+        let job = self.as_defined();
         let saves = (&job.checkpoint, &job.more_checkpoints);
         (&job.command, &job.params, user_variables(job), &job.inputs, &job.job_inputs, saves, &self.sweep)
     }

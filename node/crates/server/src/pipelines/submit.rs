@@ -182,6 +182,10 @@ pub(crate) async fn retry(
     }
     if let Some(definition) = &request.definition {
         let (old, unchanged, new) = (launch.requests.clone(), launch.define(node, definition).await?, &launch.requests);
+        let steps = old.iter().filter_map(|(name, old)| Some((old.as_defined(), new.get(name)?.as_defined())));
+        if let Some(changes) = local::variables::changes_of_pipeline(steps) {
+            crate::auth::rights::tell_caller(changes);
+        }
         reusable.retain(|name, _| unchanged.contains(name));
         interrupted.retain(|name, _| old.get(name).map(SavedRequest::work) == new.get(name).map(SavedRequest::work));
     }

@@ -8,14 +8,17 @@ mod resources;
 mod translation;
 mod values;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use api::options::Options;
 use api::submit::SubmitRequest;
 use proto::sharing::BATCH_COMMAND;
-pub(crate) use proto::sharing::is_batch;
+pub(super) use proto::sharing::is_batch;
 use serde::Serialize;
 
 use super::prepare::WorkKind;
+use super::stored;
 use crate::args::SubmitArgs;
 use crate::client::Client;
 use crate::error::{CliError, plain};
@@ -135,6 +138,28 @@ pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliEr
     args.command = [&BATCH_COMMAND.map(str::to_owned)[..], std::slice::from_ref(&script), arguments].concat();
     warnings.extend(translation.warnings);
     Ok(Some(ScriptReport { script, options: translation.options, warnings }))
+}
+
+/// Headers are read once. So this warns if earlier work gets other resources, or the files of `dir` with other headers.
+pub(super) async fn name_kept(client: &mut Client, dir: Option<&Path>, job: &SubmitRequest, given: &Options) {
+    let Some(script) = job.command.get(BATCH_COMMAND.len()).filter(|_| is_batch(&job.command)) else { return };
+    if given.has("cpus memory gpus nodes array signal") {
+        say("fnode: warning: the script keeps its earlier SLURM_* variables; for new ones, give it with --sbatch");
+    }
+    let Some(dir) = dir else { return };
+    let Some(files) = stored::manifest(client, &job.bundle).await else { return };
+    let Some(old) = stored::text(client, &files, script).await else { return };
+    let new = super::desk::read(&dir.join(script));
+    let [old, new] = [old, new].map(|text| headers::read(&text, &mut Vec::new()).unwrap_or_default());
+    let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
+    let changed: BTreeSet<String> = changed.map(|name| format!("--{name}")).collect();
+    if !changed.is_empty() {
+        say(&format!(
+            "fnode: warning: the job keeps its earlier options, although {script} has changed #SBATCH {}; to apply \
+             its headers, give it anew with --sbatch",
+            Vec::from_iter(changed).join(", ")
+        ));
+    }
 }
 
 /// The path of the script inside `dir`. The user may also give it as seen from the working directory.

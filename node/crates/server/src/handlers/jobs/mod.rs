@@ -12,7 +12,7 @@ pub(crate) mod levers;
 pub(crate) mod log_search;
 pub(crate) mod logs;
 pub(crate) mod members;
-mod origin;
+pub(crate) mod origin;
 pub(crate) mod points;
 pub(crate) mod record;
 mod resources;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use api::job::origin::{FileWriter, OriginChain, OriginJob, OriginQuery, OriginSource, OriginSourceKind};
+use api::job::origin::{WritersRequest, WritersResponse};
 use api::version::AssetKind;
 use axum::Json;
 use axum::http::Method;
@@ -14,7 +15,7 @@ use proto::{ContentId, GroupSpec, JobId};
 
 use crate::auth::blocking::blocking;
 use crate::auth::rights;
-use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::handlers::blobs::content_id;
 use crate::lookup::{job_id, job_records};
 use crate::routes::{Right, Route};
@@ -23,18 +24,24 @@ use crate::writers::{IndexCoverage, SoughtFile, WriterIndex, WriterPreference};
 
 /// Time after which the answer says that the search goes on.
 const WAIT: Duration = Duration::from_secs(3);
+/// Maximum size of a list of files. It has room for about 400,000.
+const REQUEST_MAX: usize = 64 << 20;
 const WRITERS_MAX: usize = 5;
 /// Maximum number of jobs in a chain.
 const JOBS_MAX: usize = 20;
 /// A directory may have the results of hundreds of runs. Only so many of these jobs are sources of one job.
 const SUBMITTED_MAX: usize = 3;
 
-pub(crate) fn routes() -> [Route; 2] {
+pub(crate) fn routes() -> [Route; 3] {
     let of_content = "Find the job that wrote the file with this BLAKE3 hash, and the jobs that it builds on";
     [
         Route::new(Method::GET, "/origins/{content}", Right::Reader, of_content, of_file)
             .asks::<OriginQuery>()
             .gives::<OriginChain>(),
+        Route::new(Method::POST, "/origins", Right::Reader, "Find the jobs that wrote several files", of_files)
+            .takes::<WritersRequest>()
+            .at_most(REQUEST_MAX)
+            .gives::<WritersResponse>(),
         Route::new(Method::GET, "/jobs/{id}/origin", Right::Reader, "Get the jobs that a job builds on", of_job)
             .gives::<OriginChain>(),
     ]
@@ -65,6 +72,26 @@ async fn of_file(
         was_submitted: it.was_submitted,
     });
     Ok(Json(OriginChain { writers: writers.collect(), ..chain }))
+}
+
+pub(crate) async fn of_files(
+    index: WriterIndex,
+    ValidJson(request): ValidJson<WritersRequest>,
+) -> ApiResult<WritersResponse> {
+    let mut sought = Vec::new();
+    for (path, content) in &request.files {
+        sought.push(SoughtFile { content: content_id(content)?, path: Some(path.clone()) });
+    }
+    index.update_briefly(false).await;
+    let preferred = WriterPreference { project: request.project, ..WriterPreference::default() };
+    let found = index.writers(&sought, WRITERS_MAX, &preferred).await?;
+    let mut jobs = BTreeMap::new();
+    for (path, writers) in request.files.into_keys().zip(found) {
+        if let Some(writer) = writers.iter().find(|writer| writer.path == path && !writer.was_submitted) {
+            jobs.insert(path, writer.job.to_string());
+        }
+    }
+    Ok(Json(WritersResponse { jobs }))
 }
 
 async fn of_job(node: NodeHandle, index: WriterIndex, Path(id): Path<String>) -> ApiResult<OriginChain> {

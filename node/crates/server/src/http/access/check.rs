@@ -30,7 +30,7 @@ use crate::routes::{Right, Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
 /// only if they are refused.
-const QUIET: [&str; 12] = [
+const QUIET: [&str; 13] = [
     "/hub-turns",
     "/forecasts",
     "/bundles",
@@ -42,6 +42,7 @@ const QUIET: [&str; 12] = [
     "/copies",
     "/sweep-previews",
     "/plans",
+    "/preparations",
     "/track",
 ];
 

@@ -1,0 +1,34 @@
+//! Reads files that the cluster has stored, for the messages and the variables of a preparation. A function returns
+//! `None` if no node has a file, or the user may not read it.
+
+use std::collections::BTreeMap;
+
+use http_body_util::BodyExt as _;
+use proto::Manifest;
+use proto::results::content;
+
+use crate::client::Client;
+
+pub(super) async fn manifest(client: &mut Client, id: &str) -> Option<Manifest> {
+    proto::codec::decode(&blob(client, id).await?).ok()
+}
+
+pub(super) async fn text(client: &mut Client, files: &Manifest, path: &str) -> Option<String> {
+    let bytes = blob(client, &content(files.get(path)?)?.to_string()).await?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The manifest `id`, and the text of each source file in it.
+pub(super) async fn sources(client: &mut Client, id: &str) -> Option<(Manifest, BTreeMap<String, String>)> {
+    let files = manifest(client, id).await?;
+    let mut texts = BTreeMap::new();
+    for file in local::variables::sources(&files) {
+        texts.insert(file.path.clone(), text(client, &files, &file.path).await?);
+    }
+    Some((files, texts))
+}
+
+async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {
+    let response = client.open(&format!("/blobs/{id}")).await;
+    Some(response.ok()?.into_body().collect().await.ok()?.to_bytes())
+}
