@@ -59,6 +59,8 @@ HARMLESS = [
     ("MODEL__LAYERS", "4", "model: Model; layers: int"),
     ("NO_AUGMENTING", "", "'NO_AUGMENTING' in os.environ"),
     ("LOADER", "pin_memory=true,max_tokens=5", "$LOADER"),
+    ("VALID_FRACTION", "0.1", "os.environ[f'{split}_FRACTION']"),
+    ("LANGUAGE", "fr", "getenv('LANGUAGE')"),
     ("MKL_CBWR", "AUTO", ""),
     ("PYTHONHASHSEED", "7", ""),
 ]

@@ -37,6 +37,21 @@ class Anywhere:
         self.assertRegex(said, "without the checkpoint in outputs, which was fetched from job [0-9a-f]{8}-")
         self.assertNotIn("./outputs/last.ckpt", self.files_of_array()[0])
 
+    def test_an_array_gets_the_save_that_it_names_and_no_other(self):
+        self.write({"code": ""})
+        self.sh("mkdir runs/pre runs/ft; echo $FNODE_JOB | tee runs/pre/last.ckpt > runs/ft/next.ckpt", "--checkpoint=runs")
+        self.assertEqual(self.files_of_array(arguments=["init=runs/pre/last.ckpt"])[0], ["./runs/pre/last.ckpt"])
+        said = self.files_of_array("--checkpoint=runs", arguments=["init=runs/pre/last.ckpt"])[1]
+        self.assertRegex(said, r"add --input \S+:runs/pre/last.ckpt")
+        (self.project / "runs/ft").rename(self.project / "runs/renamed")
+        self.assertEqual(self.files_of_array()[0], [])
+
+    def test_a_path_that_becomes_relative_and_the_variables_of_settings_are_named(self):
+        self.write({"code.py": "# INIT_DIR, language", "config.json": '{"depth": "${DEPTH}",\n "width": 1}'})
+        done = self.sh("env", INIT_DIR=self.project / "init", DEPTH="3", WIDTH="2", LANGUAGE="fr")
+        self.assertIn("gets INIT_DIR=init in place of your absolute path", done.stderr)
+        self.assertEqual(re.findall("^(?:DEPTH|WIDTH|LANGUAGE)=.*", done.stdout, re.MULTILINE), ["DEPTH=3"])
+
     def test_an_array_keeps_a_save_that_was_made_by_hand_and_names_it(self):
         self.write({"code": ""})
         self.sh(SAVES, "--checkpoint=outputs")
@@ -123,7 +138,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
 
     def test_a_service_gets_the_variables_that_its_job_or_its_model_names(self):
         self.write({"code.py": "# os.environ['THRESHOLD'], os.environ['DB_PASSWORD']"})
-        self.sh("true", "--name=trained")
+        self.sh("true", "--name=trained", THRESHOLD="0.5")
         self.fnode("model", "add", "with-code", ".")
         shell = {"THRESHOLD": "0.9", "DB_PASSWORD": "made-up", "UNRELATED": "1"}
         for name, verb, source in [
@@ -138,6 +153,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
             said = self.fnode("service", verb, name, source, *server, **shell).stderr
             self.addCleanup(self.lab.call, "desk", "service", "remove", name, "--yes")
             self.assertIn("does not get your DB_PASSWORD", said)
+            self.assertEqual("the job had THRESHOLD=0.5" in said, "job" in source)
             until(report.exists)
             self.assertEqual([line for line in report.read_text().split() if line.split("=")[0] in shell], ["THRESHOLD=0.9"])
 
@@ -165,3 +181,23 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.sh("true", "--name=dropout", DROPOUT="0.9")
         self.assertNotIn("keeps its earlier", self.fnode("job", "rerun", "dropout").stderr)
         self.assertIn("keeps its earlier DROPOUT", self.fnode("job", "rerun", "dropout", DROPOUT="0.5").stderr)
+
+    def test_work_that_becomes_an_array_loses_a_fetched_checkpoint(self):
+        self.write({"code": ""})
+        self.sh("echo $FNODE_JOB > runs/last.ckpt", "--checkpoint=runs")
+        command = "--", "find", ".", "-type", "f"
+        self.fnode("submit", "--name=single", "--wait", *command)
+        self.fnode("schedule", "add", "@yearly", "--name=single-each-year", *command)
+        said = self.fnode("job", "rerun", "single", "--name=many", "--array=1", "--wait").stderr
+        said += self.fnode("schedule", "edit", "single-each-year", "--array=1").stderr
+        self.assertEqual(said.count("without the checkpoint in runs"), 2, said)
+        self.fnode("schedule", "run", "single-each-year", "--wait")
+        newest = json.loads(self.fnode("--json", "jobs").stdout)["jobs"][0]["id"]
+        for job in "many", newest:
+            self.assertEqual(self.fnode("logs", f"{job}/1").stdout.split(), ["./code"])
+        self.assertIn("write the whole command", self.fnode("schedule", "edit", "single-each-year", "--", "-x", code=2).stderr)
+
+    def test_arguments_that_a_batch_script_drops_are_named(self):
+        self.write({"job.sh": "#!/bin/sh\necho train --lr 0.1\n"})
+        self.assertNotIn("never reads", self.fnode("submit", "--name=fixed", "--sbatch", "job.sh").stderr)
+        self.assertIn("so --lr has no effect", self.fnode("job", "rerun", "fixed", "--", "--lr", "0.5").stderr)

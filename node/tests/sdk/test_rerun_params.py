@@ -106,3 +106,5 @@ class Reruns(unittest.TestCase):
                 self.assertRegex(self.said, f"still listed with the earlier .*{name}")
             self.start("job", "rerun", job, "--", "--epochs", "3", "--lr", "-1")
             self.assertNotIn("still listed", self.said)
+            self.start("job", "rerun", job, "--", "lr=0.5")
+            self.assertIn("has both --lr and lr=", self.said)

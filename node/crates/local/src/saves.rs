@@ -100,6 +100,10 @@ fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &FetchedResults
         let of_own = place_of(&own, path).filter(|_| !saves_everything(&own) || looks_like_save(path));
         let of_origin = fetched.options.get(origin).and_then(|options| place_of(options, path));
         if let Some(place) = of_own.or(of_origin.filter(|place| !is_argument(job, path, place))) {
+            // If the command names a file, its jobs need that one, and no other save.
+            if is_argument(job, path, path) {
+                left_out = Some((path.to_owned(), origin));
+            }
             left_out.get_or_insert((place.to_owned(), origin));
             return false;
         }
@@ -173,12 +177,14 @@ fn is_listed(job: &SubmitRequest, path: &str) -> bool {
     job.files.iter().any(|listed| is_within(path, listed.trim_start_matches("./").trim_matches('/')))
 }
 
-/// Whether the command reads from the `place` of a checkpoint. `evaluate.py outputs/final` does that, while
-/// `train.py --output outputs` only says where it saves.
+/// Whether the command reads `path`, which lies in the `place` of a checkpoint. `evaluate.py outputs/final` reads that
+/// directory and perhaps the files beside it, but not `outputs/other/last.ckpt`. `train.py --output outputs` only says
+/// where it saves.
 fn is_argument(job: &SubmitRequest, path: &str, place: &str) -> bool {
     let start = job.chdir.as_ref().map(|chdir| format!("{chdir}/")).unwrap_or_default();
     job.command.iter().flat_map(|argument| words(argument)).any(|word| {
         let named = format!("{start}{}", word.trim_start_matches("./").trim_end_matches('/'));
-        named == path || (is_within(&named, place) && named != place)
+        let is_beside = path.rsplit_once('/').is_some_and(|(dir, _)| is_within(&named, dir));
+        named == path || (is_within(&named, place) && named != place && (is_within(path, &named) || is_beside))
     })
 }

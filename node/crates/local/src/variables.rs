@@ -16,7 +16,7 @@ use crate::selection::ReadText;
 
 /// Variables that describe a machine, a terminal or a process. A name that ends with `_` is a prefix.
 const OF_MACHINE: &str = "PATH HOME USER USERNAME LOGNAME SHELL SHLVL PWD OLDPWD TMPDIR TMP TEMP TERM TERM_ COLORTERM \
-    COLUMNS LINES LANG LANGUAGE LC_ TZ DISPLAY HOSTNAME EDITOR VISUAL BROWSER PAGER LESS MAIL TMUX TMUX_ CI NO_COLOR \
+    COLUMNS LINES LANG LC_ DISPLAY HOSTNAME EDITOR VISUAL BROWSER PAGER LESS MAIL TMUX TMUX_ CI NO_COLOR \
     CONTAINER SESSION_MANAGER DESKTOP_SESSION COMMAND_MODE HTTP_PROXY HTTPS_PROXY NO_PROXY VIRTUAL_ENV LD_ XDG_ SSH_ \
     CONDA_ SLURM_ SBATCH_ CUDA_HOME CUDA_VISIBLE_DEVICES HF_HOME TORCH_HOME NCCL_VERSION WANDB_SERVICE PYTHONUNBUFFERED \
     FOUNDATIONS_ FNODE_ OS PUBLIC USERPROFILE APPDATA LOCALAPPDATA NUMBER_OF_PROCESSORS PROCESSOR_";
@@ -33,13 +33,18 @@ const OF_LIBRARIES: &str = "PYTHONPATH PYTHONHASHSEED OMP_ KMP_ MKL_ OPENBLAS_ N
     TF_ENABLE_ TF_USE_ TF_XLA_ TF_FORCE_ TF_NUM_ TF_CPP_ KERAS_BACKEND MUJOCO_GL PYOPENGL_PLATFORM TOKENIZERS_PARALLELISM \
     DVC_NO_ANALYTICS YOLO_OFFLINE DO_NOT_TRACK HF_HUB_DISABLE_TELEMETRY WANDB_ HYDRA_ MPLBACKEND HF_HUB_OFFLINE \
     HF_DATASETS_OFFLINE TRANSFORMERS_OFFLINE";
+/// These names are ordinary words of programs, so they count only in capitals.
+const IN_CAPITALS: &str = "LANGUAGE TZ";
+/// Most files with these endings are data. Their lines with a `$` are searched if they are small.
+const OF_SETTINGS: [&str; 4] = ["json", "jsonnet", "gin", "conf"];
+const SETTINGS_BYTES_MAX: u64 = 64 << 10;
 /// The built-in rules of make read these.
 const OF_MAKE: &str = "CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS LDLIBS MAKEFLAGS";
 /// All colleagues can read the variables of a job, so nothing is passed that might be a credential.
 const PRIVATE: [&str; 9] = ["KEY", "TOKEN", "SECRET", "PASS", "PW", "AUTH", "CRED", "COOKIE", "PIN"];
 /// These name the devices of one machine, and another node may lack them.
 const OF_DEVICES: [&str; 3] = ["_IFNAME", "_IB_HCA", "_NET_DEVICES"];
-/// Most files without an ending are data, so only the shallowest of them are searched.
+/// Most files of settings and most files without an ending are data, so only the shallowest of them are searched.
 const WITHOUT_ENDING_MAX: usize = 2_000;
 
 /// Searches the files of jobs for the variables of one shell. It reads each file once, also for many steps.
@@ -66,7 +71,13 @@ impl VariableSearch {
         let mut mentioned = mentions(&scripts, &self.wanted);
         for file in sources(files) {
             let FileKind::File { content, .. } = file.kind else { continue };
-            let found = self.found.entry(content).or_insert_with(|| mentions(&read(&file.path), &self.wanted));
+            let found = self.found.entry(content).or_insert_with(|| {
+                let mut text = read(&file.path);
+                if is_settings(file) {
+                    text = text.split_inclusive('\n').filter(|line| line.contains('$')).collect();
+                }
+                mentions(&text, &self.wanted)
+            });
             mentioned.extend(found.iter().cloned());
         }
         let mut missing = self.names.clone();
@@ -125,15 +136,25 @@ fn cuts(name: &str) -> impl Iterator<Item = (&str, &str)> {
 /// The words in capitals that [`is_named`] asks for.
 fn spellings(name: &str) -> impl Iterator<Item = String> {
     let parts = name.split("__").chain([name]);
-    parts.flat_map(|part| cuts(part).flat_map(<[&str; 2]>::from).chain([part])).map(str::to_ascii_uppercase)
+    let parts = parts.flat_map(|part| cuts(part).flat_map(<[&str; 2]>::from).chain([part]));
+    parts.chain(suffixes(name)).map(str::to_ascii_uppercase)
+}
+
+/// Each end of a name that begins with `_`, as code has it in `f"{split}_FRACTION"`.
+fn suffixes(name: &str) -> impl Iterator<Item = &str> {
+    cuts(name).map(|(prefix, _)| &name[prefix.len() - 1..]).filter(|suffix| suffix.len() > 2)
 }
 
 /// Whether code with these `words` may read a variable. It can collect several by their prefix, as with `HP_`. Libraries
 /// for settings ignore the letter case, and read `APP_DB__HOST` for the prefix `app_` and the fields `db` and `host`.
 fn is_named(name: &str, words: &BTreeSet<String>) -> bool {
+    if is_listed(IN_CAPITALS, name) {
+        return words.contains(name);
+    }
     let has = |part: &str| words.iter().any(|word| word.eq_ignore_ascii_case(part));
     has(name)
         || cuts(name).any(|(prefix, _)| words.contains(prefix))
+        || suffixes(name).any(|suffix| words.contains(suffix))
         || name.split("__").all(|part| has(part) || cuts(part).any(|(prefix, field)| has(prefix) && has(field)))
 }
 
@@ -147,10 +168,17 @@ fn mentions(text: &str, wanted: &HashSet<String>) -> BTreeSet<String> {
 /// The files in which the names of variables are searched.
 #[must_use]
 pub fn sources(files: &Manifest) -> Vec<&ManifestFile> {
-    let all = files.files.iter().filter(|file| is_source(file) && !file.path.starts_with(".fnode."));
-    let (mut sources, mut others): (Vec<_>, Vec<_>) = all.partition(|it| Path::new(&it.path).extension().is_some());
+    let all =
+        files.files.iter().filter(|file| (is_source(file) || is_settings(file)) && !file.path.starts_with(".fnode."));
+    let (mut sources, mut others): (Vec<_>, Vec<_>) =
+        all.partition(|it| Path::new(&it.path).extension().is_some() && !is_settings(it));
     others.retain(|file| !is_in_repository(&file.path));
     others.sort_by_cached_key(|file| file.path.matches('/').count());
     sources.extend(others.into_iter().take(WITHOUT_ENDING_MAX));
     sources
+}
+
+fn is_settings(file: &ManifestFile) -> bool {
+    matches!(file.kind, FileKind::File { size: ..=SETTINGS_BYTES_MAX, .. })
+        && file.path.rsplit_once('.').is_some_and(|(_, ending)| OF_SETTINGS.contains(&ending))
 }

@@ -211,6 +211,13 @@ fn warn_about_other_names(old_command: &[String], command: &[String], params: &V
     let labels = |command| words(command).into_iter().map(|word| word.trim_end_matches('='));
     let mut listed: BTreeSet<String> = pointers(params).into_keys().collect();
     listed.extend(command_options(command).into_keys().filter(|name| command_options(old_command).contains_key(name)));
+    for name in &listed {
+        let has = |command, label: &str| words(command).iter().any(|word| word.replace('-', "_") == label);
+        let (option, assignment) = (format!("__{name}"), format!("{name}="));
+        if has(command, &assignment) && !has(old_command, &assignment) && has(command, &option) {
+            tell_caller(format!("warning: the command has both --{name} and {name}=; give the new value as --{name}"));
+        }
+    }
     for label in labels(command).filter(|label| label.starts_with('-') && labels(old_command).all(|old| old != *label))
     {
         let name = label.trim_start_matches('-').replace('-', "_");

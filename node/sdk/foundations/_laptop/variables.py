@@ -37,6 +37,9 @@ def apply(request: dict[str, Any], root: str, names: list[str], private_names: l
         else:
             request["env"][name] = value
             passed.append(name)
+            if value != os.environ[name] and name != "PYTHONPATH":
+                remedy = "if it changes its directory, let it make that path absolute first"
+                say(f"warning: the job gets {name}={value} in place of your absolute path; {remedy}")
     if passed:
         say(f"the job gets your {', '.join(passed)}")
     if withheld:

@@ -31,7 +31,7 @@ pub struct WritersRequest {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WritersResponse {
-    /// For each path, a job that has written this content there. Paths without such a job are missing.
+    /// For each path, a job that has written this content, perhaps at another path. Paths without such a job are missing.
     pub jobs: BTreeMap<String, String>,
 }
 

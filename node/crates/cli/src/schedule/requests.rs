@@ -43,6 +43,11 @@ pub(super) async fn settings(
         jitter_s: options.jitter,
         ..ScheduleSettings::default()
     };
+    if let Some(first) = job.command.first().filter(|first| first.starts_with('-') && !job.options.has("image"))
+        && old.and_then(|old| old.job.as_ref()).is_none_or(|old| old.image.is_none())
+    {
+        return Err(CliError::usage(format!("{first} is no program"), "write the whole command after --"));
+    }
     if !job.sbatch.is_empty() {
         // The script is one of the files.
         job.dir = Some(job.dir().to_owned());

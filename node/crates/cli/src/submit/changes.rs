@@ -9,7 +9,7 @@ use api::submit::{Choices, Packages, SubmitRequest};
 use local::package_files::PackageFiles;
 
 use super::prepare::{WorkKind, prepare};
-use super::{sbatch, stored, variables};
+use super::{earlier_results, sbatch, stored, variables};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::options::{note_replaced, of_values, of_words, with_params};
@@ -44,7 +44,15 @@ pub(crate) async fn change(
         given = given.then(&of_values([("no-env", "true")])?);
     }
     note_replaced(job, &given);
+    let was_array = !job.array.is_empty();
     given.apply(job);
+    if dir.is_none() && work == WorkKind::Job && !was_array && !job.array.is_empty() {
+        let left_out = earlier_results::of_new_array(client, job).await;
+        if !left_out.is_empty() {
+            job.files.extend(left_out);
+            given = given.then(&of_values(job.files.iter().map(|pattern| ("files", pattern.as_str())))?);
+        }
+    }
     variables::name_kept(dir, job, &given);
     sbatch::name_kept(client, dir, job, &given).await;
     if dir.is_none() && !matches!(work, WorkKind::Service { stored: [_, ..] }) {

@@ -10,7 +10,7 @@ use local::saves::{self, FetchedResults};
 use proto::Manifest;
 use proto::job_options::JobOptions;
 
-use super::prepare::WorkKind;
+use super::prepare::{Messages, WorkKind};
 use crate::client::{Client, segment};
 use crate::jobs::merge::fetched_among;
 
@@ -25,11 +25,30 @@ pub(super) async fn apply(
     job: &SubmitRequest,
     work: WorkKind<'_>,
 ) -> Vec<String> {
-    let is_many = work == WorkKind::Sweep || !job.array.is_empty();
-    let mut fetched = FetchedResults { files: fetched_among(dir, files), ..FetchedResults::default() };
+    let fetched = FetchedResults { files: fetched_among(dir, files), ..FetchedResults::default() };
     if work == WorkKind::Resumed {
         return Vec::from_iter(saves::hidden_by_resume(job, files, &fetched));
     }
+    apply_to(client, files, fetched, job, work == WorkKind::Sweep || !job.array.is_empty()).await
+}
+
+/// For earlier work that becomes an array, and keeps its files. Returns the values of `--files` that leave the
+/// checkpoints of other jobs out of them.
+pub(super) async fn of_new_array(client: &mut Client, job: &SubmitRequest) -> Vec<String> {
+    let Some(all) = super::stored::manifest(client, &job.bundle).await else { return Vec::new() };
+    let mut files = all.clone();
+    Messages::default().warn(apply_to(client, &mut files, FetchedResults::default(), job, true).await);
+    let left_out = all.files.iter().filter(|file| files.get(&file.path).is_none());
+    left_out.map(|file| format!("!/{}", file.path)).collect()
+}
+
+async fn apply_to(
+    client: &mut Client,
+    files: &mut Manifest,
+    mut fetched: FetchedResults,
+    job: &SubmitRequest,
+    is_many: bool,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     let unknown = saves::of_unknown_origin(job, files, &fetched);
     if is_many && !unknown.is_empty() {

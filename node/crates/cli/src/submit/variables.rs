@@ -32,6 +32,8 @@ pub(super) struct ShellVariables {
     dir: PathBuf,
     passed: BTreeSet<String>,
     withheld: BTreeSet<String>,
+    /// The passed variables whose paths have become relative, with their values.
+    relative: BTreeSet<String>,
 }
 
 impl ShellVariables {
@@ -39,7 +41,8 @@ impl ShellVariables {
         let all = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let values: BTreeMap<String, String> = all.collect();
         let search = VariableSearch::new(values.keys().cloned().collect());
-        Self { values, search, dir: PathBuf::from("."), passed: BTreeSet::new(), withheld: BTreeSet::new() }
+        let (passed, withheld, relative) = Default::default();
+        Self { values, search, dir: PathBuf::from("."), passed, withheld, relative }
     }
 
     /// Gives a job the variables that are harmless. `files` are those that it gets of `dir`.
@@ -74,6 +77,10 @@ impl ShellVariables {
             if has_private_name(&name) || is_private(&value) {
                 self.withheld.insert(name);
             } else {
+                // Python makes the parts of its own path absolute when it starts.
+                if value != self.values[&name] && name != "PYTHONPATH" {
+                    self.relative.insert(format!("{name}={value}"));
+                }
                 job.env.insert(name.clone(), value);
                 self.passed.insert(name);
             }
@@ -90,6 +97,13 @@ impl ShellVariables {
             if !passed.is_empty() {
                 say(&format!("fnode: {who} gets your {passed}"));
             }
+        }
+        if !self.relative.is_empty() {
+            say(&format!(
+                "fnode: warning: {who} gets {} in place of your absolute path; if it changes its directory, let it make \
+                 that path absolute first",
+                Vec::from_iter(self.relative).join(", ")
+            ));
         }
         if !self.withheld.is_empty() {
             say(&format!(

@@ -184,7 +184,7 @@ pub(crate) async fn retry(
         let (old, unchanged, new) = (launch.requests.clone(), launch.define(node, definition).await?, &launch.requests);
         let steps = old.iter().filter_map(|(name, old)| Some((old.as_defined(), new.get(name)?.as_defined())));
         if let Some(changes) = local::variables::changes_of_pipeline(steps) {
-            crate::auth::rights::tell_caller(changes);
+            crate::auth::rights::tell_caller(format!("{changes}; each step for which that holds runs again"));
         }
         reusable.retain(|name, _| unchanged.contains(name));
         interrupted.retain(|name, _| old.get(name).map(SavedRequest::work) == new.get(name).map(SavedRequest::work));

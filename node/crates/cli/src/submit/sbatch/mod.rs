@@ -146,10 +146,12 @@ pub(super) async fn name_kept(client: &mut Client, dir: Option<&Path>, job: &Sub
     if given.has("cpus memory gpus nodes array signal") {
         say("fnode: warning: the script keeps its earlier SLURM_* variables; for new ones, give it with --sbatch");
     }
-    let Some(dir) = dir else { return };
     let Some(files) = stored::manifest(client, &job.bundle).await else { return };
     let Some(old) = stored::text(client, &files, script).await else { return };
-    let new = super::desk::read(&dir.join(script));
+    let new = dir.map_or_else(|| old.clone(), |dir| super::desk::read(&dir.join(script)));
+    if let Some(warning) = unread_arguments(&new, &job.command[BATCH_COMMAND.len() + 1..]) {
+        say(&format!("fnode: warning: {warning}"));
+    }
     let [old, new] = [old, new].map(|text| headers::read(&text, &mut Vec::new()).unwrap_or_default());
     let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
     let changed: BTreeSet<String> = changed.map(|name| format!("--{name}")).collect();
@@ -190,9 +192,18 @@ fn slips(script: &str, arguments: &[String]) -> Vec<String> {
                     environment.yml, or use --image";
         warnings.push(text.to_owned());
     }
+    warnings.extend(unread_arguments(script, arguments));
     let is_ours = |word: &&String| ["--dry-run", "--follow", "--wait", "--json"].contains(&word.as_str());
     if let Some(word) = arguments.iter().find(is_ours) {
         warnings.push(format!("{word} is an argument of the script; options of fnode come before --sbatch"));
     }
     warnings
+}
+
+/// Tables list the arguments of a job as its parameters, so a shell script must not drop them.
+fn unread_arguments(script: &str, arguments: &[String]) -> Option<String> {
+    let is_shell = interpreter(script).is_ok_and(|words| words.iter().any(|word| word.ends_with("sh")));
+    let uses = ["$@", "$*", "$1", "$2", "${@", "${*", "${1", "${2", "getopts", "$argv"];
+    let first = arguments.first().filter(|_| is_shell && !uses.iter().any(|it| script.contains(it)))?;
+    Some(format!("the script never reads its arguments, so {first} has no effect; pass them on with \"$@\""))
 }
