@@ -70,17 +70,22 @@ def throughput(bench: Bench) -> Iterator[Figure]:
     python = installed_python("peers")
     count = bench.size(1_000, 20)
     with bench.lab(1) as lab:
-        project = new_project(lab)
+        small = new_project(lab)
+        grown = ordinary_job.write_grown_project(lab.base / "grown", data_mib=bench.size(ordinary_job.GROWN_MIB, 10))
 
-        def with_fnode() -> float:
+        def with_fnode(project: Path) -> float:
             submit(lab, project, f"--array=1-{WARM_UP_JOBS}")
             took = submit(lab, project, f"--array=1-{count}")
             time.sleep(SETTLE_S)
             return took
 
-        ours, hyperqueue, xargs = bench.medians(with_fnode, lambda: with_hyperqueue(lab, python, count), lambda: with_xargs(lab, count))
-    yield compare(f"{count:,} ordinary jobs on one node", ours, with_version(python, "HyperQueue"), hyperqueue)
-    yield compare("the same, beside no scheduler at all", ours, f"`xargs -P{SLOTS}`", xargs)
+        # The peers never look at the directory, so its size does not matter to them.
+        peers = lambda: with_hyperqueue(lab, python, count), lambda: with_xargs(lab, count)
+        of_grown, of_small, hyperqueue, xargs = bench.medians(lambda: with_fnode(grown), lambda: with_fnode(small), *peers)
+    peer = with_version(python, "HyperQueue")
+    yield compare(f"{count:,} ordinary jobs from a grown directory, on one node", of_grown, peer, hyperqueue)
+    yield compare(f"the same from a directory of {ordinary_job.FILES} files", of_small, peer, hyperqueue)
+    yield compare("the grown directory, beside no scheduler at all", of_grown, f"`xargs -P{SLOTS}`", xargs)
 
 
 def commands_cpu(work: Callable[[], object]) -> float:

@@ -36,20 +36,20 @@ def repeated(bench: Bench, lab: Lab, project: Path, pause_s: int, *commands: lis
 
 def measure(bench: Bench) -> Iterator[Figure]:
     require("rsync")
-    many = bench.size(5_000, 200)
+    grown = bench.size(ordinary_job.GROWN_FILES, 200), bench.size(ordinary_job.GROWN_MIB, 10)
     tasks = (
-        ("edit and `fnode run` of an ordinary job on another node, in a loop without a pause", ordinary_job.FILES, 0),
-        ("the same with a pause of a second before each edit", ordinary_job.FILES, 1),
-        (f"the same with that pause and {many:,} files", many, 1),
+        ("edit and `fnode run` of an ordinary job from a grown directory, on another node", grown, 1),
+        ("the same in a loop without a pause", grown, 0),
+        (f"the same loop in a directory of {ordinary_job.FILES} files", (ordinary_job.FILES, 0), 0),
     )
     with bench.lab(2) as lab, ssh_command(lab.base) as ssh:
         fnode = lab.command("n0", "run", "--node=n1", "--", "sh", "-c")
         # Without nanoseconds, rsync misses a model of equal size that was written in the same second.
         rsync = ["rsync", "-aW", "--modify-window=-1", "-e", shlex.join(ssh)]
-        for task, files, pause_s in tasks:
-            project = ordinary_job.write_project(lab.base / f"ours-{files}-{pause_s}", files)
+        for task, (files, data_mib), pause_s in tasks:
+            project = ordinary_job.write_grown_project(lab.base / f"ours-{files}-{pause_s}", files, data_mib)
             ours = repeated(bench, lab, project, pause_s, [*fnode, ordinary_job.script()])
-            project = ordinary_job.write_project(lab.base / f"theirs-{files}-{pause_s}", files)
+            project = ordinary_job.write_grown_project(lab.base / f"theirs-{files}-{pause_s}", files, data_mib)
             remote = lab.base / f"remote-{files}-{pause_s}"
             send = [*rsync, "./", f"127.0.0.1:{remote}/"]
             work = [*ssh, "127.0.0.1", f"cd {shlex.quote(str(remote))} || exit; {ordinary_job.script()}"]

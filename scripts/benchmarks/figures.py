@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import statistics
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -24,22 +25,48 @@ class Figure(NamedTuple):
     speed: str = ""
 
 
+class Median(float):
+    """The median of some rounds, with their spread. From eight rounds on, that is their middle half."""
+
+    low: float
+    high: float
+
+    @classmethod
+    def of(cls, values: Sequence[float]) -> Median:
+        median, outer = cls(statistics.median(values)), len(values) // 4 if len(values) >= 8 else 0
+        median.low, median.high = sorted(values)[outer], sorted(values)[-1 - outer]
+        return median
+
+
+def spread(value: float) -> tuple[float, float]:
+    return (value.low, value.high) if isinstance(value, Median) else (value, value)
+
+
 def number(value: float) -> str:
     """Two significant digits, or three from 100 on. The noise of a measurement is larger than that."""
     return f"{float(f'{value:.3g}'):,.0f}" if abs(value) >= 9.95 else f"{value:#.2g}"
 
 
 def duration(seconds: float) -> str:
-    return f"{number(seconds)} s" if seconds >= 1 else f"{number(seconds * 1000)} ms"
+    """For example "1.2 s (1.1 to 1.4)", or "1.2 s" for a single round."""
+    scale, unit = (1, "s") if seconds >= 1 else (1000, "ms")
+    low, high = (number(end * scale) for end in spread(seconds))
+    return f"{number(seconds * scale)} {unit}" + (f" ({low} to {high})" if low != high else "")
 
 
-def speed(ratio: float) -> str:
-    verdict = "slower" if ratio < 0.95 else "faster" if ratio > 1.05 else "about equal"
+def speed(ratio: float, is_within_spread: bool = False) -> str:
+    verdict = "about equal" if is_within_spread or 0.95 <= ratio <= 1.05 else "slower" if ratio < 1 else "faster"
     return f"{number(ratio)} ×, {verdict}"
 
 
+def overlap(one: float, other: float) -> bool:
+    """Whether the spreads of two medians meet, so that their difference may be chance."""
+    return spread(one)[0] <= spread(other)[1] and spread(other)[0] <= spread(one)[1]
+
+
 def compare(task: str, our_seconds: float, peer: str, their_seconds: float) -> Figure:
-    return Figure(task, duration(our_seconds), f"{peer}: {duration(their_seconds)}", speed(their_seconds / our_seconds))
+    verdict = speed(their_seconds / our_seconds, overlap(our_seconds, their_seconds))
+    return Figure(task, duration(our_seconds), f"{peer}: {duration(their_seconds)}", verdict)
 
 
 def row(cells: Sequence[str]) -> str:

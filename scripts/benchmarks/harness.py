@@ -6,13 +6,13 @@ import contextlib
 import os
 import shutil
 import socket
-import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from figures import Median
 from lab import ROOT, Failed, Lab
 
 # The cores of a benchmark, and the jobs that each side may run at the same time.
@@ -47,7 +47,7 @@ class Bench(NamedTuple):
             for side, values in zip(sides, results):
                 os.sync()
                 values.append(side())
-        return [statistics.median(values[warm_ups:]) for values in results]
+        return [Median.of(values[warm_ups:]) for values in results]
 
 
 def run(*argv: object, **more: Any) -> str:
