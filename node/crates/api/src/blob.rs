@@ -150,3 +150,24 @@ pub enum OutputKind {
     /// An empty directory.
     EmptyDirectory,
 }
+
+/// Small blobs that are wanted in one response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct BlobReadRequest {
+    /// Their content ids. A blob that is missing, or for which the response has no room, comes without any bytes.
+    pub contents: Vec<String>,
+}
+
+/// The blobs of a body in which each follows its length, as 4 bytes in little-endian order.
+#[must_use]
+pub fn split_blobs(mut body: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut blobs = Vec::new();
+    while !body.is_empty() {
+        let (len, rest) = body.split_first_chunk().filter(|_| blobs.len() < BATCH_BLOBS_MAX)?;
+        let (blob, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        blobs.push(blob);
+        body = rest;
+    }
+    Some(blobs)
+}

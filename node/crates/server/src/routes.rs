@@ -32,8 +32,8 @@ use api::atlas::{
     AtlasProject, AtlasQuery, AtlasTagRequest,
 };
 use api::blob::{
-    BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobResponse, BundleResponse, FetchEvent, FetchOutputsQuery,
-    Outputs, OutputsQuery,
+    BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobReadRequest, BlobResponse, BundleResponse, FetchEvent,
+    FetchOutputsQuery, Outputs, OutputsQuery,
 };
 use api::cache::{
     CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo,
@@ -320,6 +320,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::PATCH, "/nodes/{node}/labels", Owner, "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
         Route::new(M::POST, "/bundles", AnyUser, "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(MANIFEST_MAX + 64).gives::<BundleResponse>(),
         Route::new(M::POST, "/blobs", AnyUser, "Store many small blobs. Each follows its length as 4 bytes in little-endian order", blobs::put_batch).takes_bytes(BATCH_BYTES_MAX).gives::<BlobBatchResponse>(),
+        Route::new(M::POST, "/blob-reads", Reader, "Get many small blobs that are on this node. Each follows its length as 4 bytes in little-endian order", blobs::get_batch).takes::<BlobReadRequest>(),
         Route::new(M::GET, "/blobs/{id}", Reader, "Get the content of a blob that is on this node", blobs::get),
         Route::new(M::POST, "/blobs/{id}/check", AnyUser, "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>(),
         Route::new(M::PUT, "/blobs/{id}", AnyUser, "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),

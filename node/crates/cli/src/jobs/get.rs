@@ -3,7 +3,6 @@
 //! running job.
 
 use std::fs;
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
@@ -11,17 +10,18 @@ use proto::ByteSize;
 use proto::directory::{FETCHED_MARK, MODES_FILE, is_in_repository, is_metadata_file};
 use serde::Serialize;
 
+use super::download::{write, write_small};
 use super::find_job::find_job;
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
 use super::merge::Merge;
 use super::modes::Modes;
 use crate::args::GetArgs;
-use crate::client::restarts::{Download, RestartWait};
+use crate::client::restarts::RestartWait;
 use crate::client::{Client, query, segment};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::place::{Aside, check_free, create, file_error, make_room};
+use crate::output::place::{Aside, check_free, file_error};
 use crate::output::time::counted;
 use crate::output::{Printer, clean, say};
 use crate::submit::bundle::bar;
@@ -318,7 +318,8 @@ pub(crate) async fn copy(
     let root = aside.files();
     let bar = bar("fetching", is_quiet);
     bar.set_length(outputs.total_bytes);
-    for file in outputs.files.iter().filter(|file| file.kind == OutputKind::File) {
+    let files = outputs.files.iter().filter(|file| file.kind == OutputKind::File);
+    for file in write_small(client, &root, files, &bar).await {
         let mut written = write(client, &root, file, &bar).await?;
         // The daemon removes a damaged copy, and fetches the file from another node.
         if matches!(written, Ok(false)) {
@@ -358,35 +359,4 @@ async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bo
             result => return result,
         }
     }
-}
-
-/// Leaves the complete file, or none. The inner result is about the user's disk. It is false if the content does not
-/// match the hash.
-async fn write(
-    client: &mut Client,
-    root: &Path,
-    file: &OutputFile,
-    bar: &ProgressBar,
-) -> Result<io::Result<bool>, CliError> {
-    let (mut to, path) = match make_room(root, &file.path).and_then(|path| Ok((create(&path, file.executable)?, path)))
-    {
-        Ok(created) => created,
-        Err(error) => return Ok(Err(error)),
-    };
-    let route = format!("/blobs/{}", segment(&file.content));
-    let mut body = match Download::open(client, &route).await {
-        // The daemon has just set a damaged copy aside.
-        Err(error) if error.has_code(ErrorCode::NotFound) => return Ok(fs::remove_file(path).map(|()| false)),
-        download => download?,
-    };
-    let mut hasher = blake3::Hasher::new();
-    while let Some(data) = body.next(client).await? {
-        hasher.update(&data);
-        if let Err(error) = to.write_all(&data) {
-            return Ok(fs::remove_file(path).and(Err(error)));
-        }
-        bar.inc(data.len() as u64);
-    }
-    let is_intact = hasher.finalize().to_hex().as_str() == file.content;
-    Ok(if is_intact { Ok(true) } else { fs::remove_file(path).map(|()| false) })
 }

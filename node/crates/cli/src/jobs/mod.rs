@@ -1,6 +1,7 @@
 //! Commands for jobs: lists, details, explanations and changes.
 
 pub(crate) mod compare;
+mod download;
 pub(crate) mod export;
 pub(crate) mod fetching;
 pub(crate) mod find_job;

@@ -18,15 +18,15 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::events::KEEP_ALIVE;
 use crate::auth::blocking::blocking;
-use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
+use crate::error::{ApiError, ApiResult, Path, Raw, ValidJson, ValidQuery};
 use crate::handlers::jobs::directory::stored_below;
 use crate::handlers::jobs::logs::{by_name, parse_attempt};
 use crate::lookup::files::StoredFiles;
 use crate::lookup::{has_ended, job_id, job_records, results};
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{
-    BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobResponse, BundleResponse, FetchEvent,
-    FetchOutputsQuery, Outputs, OutputsQuery,
+    BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobReadRequest, BlobResponse, BundleResponse,
+    FetchEvent, FetchOutputsQuery, Outputs, OutputsQuery, split_blobs,
 };
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
@@ -72,19 +72,36 @@ pub(crate) async fn put(node: NodeHandle, Path(id): Path<String>, body: Body) ->
 pub(crate) async fn put_batch(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<BlobBatchResponse> {
     let blobs = node.blobs().clone();
     blocking(move || {
-        let (mut contents, mut rest) = (Vec::new(), &bytes[..]);
-        while contents.is_empty() || !rest.is_empty() {
-            let next = rest.split_first_chunk().filter(|_| contents.len() < BATCH_BLOBS_MAX);
-            let next = next.and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
-            let (content, after) = next.ok_or_else(|| {
-                let message = format!("the body is not a list of at most {BATCH_BLOBS_MAX} blobs");
-                ErrorBody::bad_input(message, "put its length before each blob, as 4 bytes in little-endian order")
-            })?;
-            contents.push(content);
-            rest = after;
-        }
+        let contents = split_blobs(&bytes).filter(|contents| !contents.is_empty()).ok_or_else(|| {
+            let message = format!("the body is not a list of at most {BATCH_BLOBS_MAX} blobs");
+            ErrorBody::bad_input(message, "put its length before each blob, as 4 bytes in little-endian order")
+        })?;
         let contents = blobs.put_all(&contents)?.iter().map(ToString::to_string).collect();
         Ok::<_, ApiError>(Json(BlobBatchResponse { contents }))
+    })
+    .await
+}
+
+pub(crate) async fn get_batch(
+    node: NodeHandle,
+    ValidJson(request): ValidJson<BlobReadRequest>,
+) -> Result<Vec<u8>, ApiError> {
+    if request.contents.len() > BATCH_BLOBS_MAX {
+        return Err(
+            ErrorBody::bad_input(format!("more than {BATCH_BLOBS_MAX} blobs are wanted"), "ask for fewer").into()
+        );
+    }
+    let ids = request.contents.iter().map(|id| content_id(id)).collect::<Result<Vec<_>, _>>()?;
+    let blobs = node.blobs().clone();
+    blocking(move || {
+        let mut body = Vec::new();
+        for id in ids {
+            // The client asks again for a blob that has another hash, and then learns the reason.
+            let bytes = blobs.read_small(id, BATCH_BYTES_MAX.saturating_sub(body.len()) as u64).unwrap_or_default();
+            body.extend((bytes.len() as u32).to_le_bytes());
+            body.extend(bytes);
+        }
+        Ok::<_, ApiError>(body)
     })
     .await
 }
