@@ -6,6 +6,7 @@ pub mod accounts;
 pub mod api_file;
 pub mod hidden_files;
 pub mod home;
+mod mentions;
 pub mod package_files;
 pub mod private_files;
 pub mod project_file;

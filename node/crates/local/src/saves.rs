@@ -23,16 +23,21 @@ pub struct FetchedResults {
     pub options: BTreeMap<String, JobOptions>,
 }
 
+/// Returns the test whether a path has the name of a checkpoint, or lies where the job saves its own.
+pub fn may_be_save(job: &SubmitRequest, files: &Manifest) -> impl Fn(&str) -> bool + use<> {
+    let options = options_of(job, files);
+    move |path| looks_like_save(path) || (!saves_everything(&options) && place_of(&options, path).is_some())
+}
+
 /// The content of the `files` that may be checkpoints, and that no record knows as `fetched`. The directory may be a
 /// copy, or another program has fetched them. Before many jobs get them, the node searches the jobs that wrote them.
 #[must_use]
 pub fn of_unknown_origin(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> BTreeMap<String, String> {
-    let options = options_of(job, files);
+    let may_be_save = may_be_save(job, files);
     let mut unknown = BTreeMap::new();
     for file in files.files.iter().filter(|file| !fetched.files.contains_key(&file.path)) {
         if let FileKind::File { content, .. } = file.kind
-            && (looks_like_save(&file.path)
-                || (!saves_everything(&options) && place_of(&options, &file.path).is_some()))
+            && may_be_save(&file.path)
         {
             unknown.insert(file.path.clone(), content.to_string());
         }

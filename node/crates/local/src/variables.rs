@@ -1,7 +1,7 @@
 //! Which variables of the user's shell a job may read: those that one of its source files names, and those of numerical
 //! libraries. This needs only their names, so a node answers it for laptops, too.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::submit::{SubmitRequest, check_variable};
@@ -9,8 +9,9 @@ use proto::blob::FileKind;
 use proto::directory::is_in_repository;
 use proto::job_options::secret_parts;
 use proto::reuse::is_source;
-use proto::{ContentId, Manifest, ManifestFile};
+use proto::{Manifest, ManifestFile};
 
+use crate::mentions::Mentions;
 use crate::scripts;
 use crate::selection::ReadText;
 
@@ -50,9 +51,8 @@ const WITHOUT_ENDING_MAX: usize = 2_000;
 /// Searches the files of jobs for the variables of one shell. It reads each file once, also for many steps.
 pub struct VariableSearch {
     names: Vec<String>,
-    /// The [`spellings`] of all names.
-    wanted: HashSet<String>,
-    found: HashMap<ContentId, BTreeSet<String>>,
+    /// Of the [`spellings`] of all names.
+    mentions: Mentions,
 }
 
 impl VariableSearch {
@@ -61,24 +61,32 @@ impl VariableSearch {
         let is_in_job = names.iter().any(|name| name == "FNODE_ATTEMPT");
         names.retain(|name| is_of_user(name) && !(is_in_job && is_listed(OF_NODE, name)));
         let wanted = names.iter().flat_map(|name| spellings(name)).collect();
-        Self { names, wanted, found: HashMap::new() }
+        Self { names, mentions: Mentions::new(wanted) }
+    }
+
+    /// Takes over what an earlier search has found, if it was saved in `file`.
+    pub fn load(&mut self, file: &Path) {
+        self.mentions.load(file);
+    }
+
+    /// # Errors
+    /// `file` cannot be written.
+    pub fn save(self, file: &Path) -> std::io::Result<()> {
+        self.mentions.save(file)
     }
 
     /// The variables that a job with these `files` may read, and that it does not have yet.
     pub fn missing(&mut self, job: &SubmitRequest, files: &Manifest, read: ReadText<'_>) -> Vec<String> {
         let scripts = scripts::text(job, read);
         let is_build = scripts::starts_build_tool(&scripts);
-        let mut mentioned = mentions(&scripts, &self.wanted);
+        let mut mentioned = self.mentions.in_text(&scripts);
         for file in sources(files) {
             let FileKind::File { content, .. } = file.kind else { continue };
-            let found = self.found.entry(content).or_insert_with(|| {
-                let mut text = read(&file.path);
-                if is_settings(file) {
-                    text = text.split_inclusive('\n').filter(|line| line.contains('$')).collect();
-                }
-                mentions(&text, &self.wanted)
-            });
-            mentioned.extend(found.iter().cloned());
+            let searched = |text: String| match is_settings(file) {
+                true => text.split_inclusive('\n').filter(|line| line.contains('$')).collect(),
+                false => text,
+            };
+            mentioned.extend(self.mentions.in_file(content, || read(&file.path), searched));
         }
         let mut missing = self.names.clone();
         missing.retain(|name| !job.env.contains_key(name) && job.secrets.iter().all(|it| secret_parts(it).0 != name));
@@ -156,13 +164,6 @@ fn is_named(name: &str, words: &BTreeSet<String>) -> bool {
         || cuts(name).any(|(prefix, _)| words.contains(prefix))
         || suffixes(name).any(|suffix| words.contains(suffix))
         || name.split("__").all(|part| has(part) || cuts(part).any(|(prefix, field)| has(prefix) && has(field)))
-}
-
-/// The words of a text that are `wanted`, in their own letter case.
-fn mentions(text: &str, wanted: &HashSet<String>) -> BTreeSet<String> {
-    let capitals = text.to_ascii_uppercase();
-    let found = words(text).zip(words(&capitals)).filter(|(_, in_capitals)| wanted.contains(*in_capitals));
-    found.map(|(word, _)| word.to_owned()).collect()
 }
 
 /// The files in which the names of variables are searched.

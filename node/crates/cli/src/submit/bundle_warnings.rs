@@ -54,12 +54,14 @@ pub(super) fn ignored_by_git(dir: &Path, manifest: &Manifest) -> Vec<String> {
         _ => None,
     });
     let is_credential = |(path, size): (&str, u64)| (1..=CREDENTIAL_MAX).contains(&size) && looks_like_credential(path);
-    if manifest.total_bytes() < LARGE_BYTES && !sized.clone().any(is_credential) {
+    let has_rules = sized.clone().any(|(path, _)| path.ends_with(".gitignore"))
+        || dir.ancestors().any(|above| above.join(".git").exists());
+    if !has_rules || (manifest.total_bytes() < LARGE_BYTES && !sized.clone().any(is_credential)) {
         return warnings;
     }
     let seen = blobs::seen_by_git(dir);
     // Results belong to the directory, because the next job may read them.
-    let results = crate::jobs::merge::fetched_among(dir, manifest);
+    let results = crate::jobs::merge::fetched_among(dir, manifest, |path| !seen.contains(path));
     let (mut credentials, mut sizes) = (Vec::new(), BTreeMap::<&str, u64>::new());
     for (path, size) in sized {
         let mut on_the_way = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);

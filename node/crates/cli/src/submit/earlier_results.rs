@@ -25,11 +25,14 @@ pub(super) async fn apply(
     job: &SubmitRequest,
     work: WorkKind<'_>,
 ) -> Vec<String> {
-    let fetched = FetchedResults { files: fetched_among(dir, files), ..FetchedResults::default() };
+    let is_many = work == WorkKind::Sweep || !job.array.is_empty();
+    let may_be_save = saves::may_be_save(job, files);
+    let fetched = fetched_among(dir, files, |path| is_many || may_be_save(path));
+    let fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
     if work == WorkKind::Resumed {
         return Vec::from_iter(saves::hidden_by_resume(job, files, &fetched));
     }
-    apply_to(client, files, fetched, job, work == WorkKind::Sweep || !job.array.is_empty()).await
+    apply_to(client, files, fetched, job, is_many).await
 }
 
 /// For earlier work that becomes an array, and keeps its files. Returns the values of `--files` that leave the

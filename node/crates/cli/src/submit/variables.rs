@@ -11,6 +11,7 @@ use local::variables::{VariableSearch, has_private_name, is_of_user, words};
 use proto::Manifest;
 use proto::blob::{os_path, path_text, relative_target};
 
+use super::bundle::cache_file;
 use super::desk::read;
 use super::stored;
 use crate::client::Client;
@@ -21,6 +22,8 @@ const BEFORE_CREDENTIAL: [&str; 11] =
     ["PASSWORD", "PASSWD", "PASSPHRASE", "PASS", "PWD", "SECRET", "TOKEN", "KEY", "SIG", "BEARER", "BASIC"];
 /// The ending of the file in the user's cache that has the variables which the last job of a directory has got.
 const SAID_ENDING: &str = "variables";
+/// The same for the names that its source files have.
+const MENTIONS_ENDING: &str = "mentions-1";
 /// A longer word may be a token.
 const WORD_MAX: usize = 19;
 const VALUE_MAX: usize = 1_000;
@@ -29,7 +32,7 @@ pub(super) struct ShellVariables {
     values: BTreeMap<String, String>,
     search: VariableSearch,
     /// The directory of the last job.
-    dir: PathBuf,
+    dir: Option<PathBuf>,
     passed: BTreeSet<String>,
     withheld: BTreeSet<String>,
     /// The passed variables whose paths have become relative, with their values.
@@ -42,13 +45,15 @@ impl ShellVariables {
         let values: BTreeMap<String, String> = all.collect();
         let search = VariableSearch::new(values.keys().cloned().collect());
         let (passed, withheld, relative) = Default::default();
-        Self { values, search, dir: PathBuf::from("."), passed, withheld, relative }
+        Self { values, search, dir: None, passed, withheld, relative }
     }
 
     /// Gives a job the variables that are harmless. `files` are those that it gets of `dir`.
     pub(super) fn apply(&mut self, dir: Option<&Path>, files: &Manifest, job: &mut SubmitRequest) {
         let dir = dir.unwrap_or(Path::new("."));
-        dir.clone_into(&mut self.dir);
+        if self.dir.replace(dir.to_owned()).is_none() && !files.files.is_empty() {
+            self.search.load(&cache_file(dir).with_extension(MENTIONS_ENDING));
+        }
         if let Some(path) = job.env.get("PYTHONPATH").map(|path| relative(dir, job, path)) {
             job.env.insert("PYTHONPATH".to_owned(), path);
         }
@@ -90,7 +95,10 @@ impl ShellVariables {
     /// `who` is the subject, such as "the job". The passed variables are named if the last job got other ones.
     pub(super) fn report(self, who: &str) {
         let passed = Vec::from_iter(self.passed).join(", ");
-        let said = super::bundle::cache_file(&self.dir).with_extension(SAID_ENDING);
+        let cache = cache_file(self.dir.as_deref().unwrap_or(Path::new(".")));
+        // Without this file, the next command only reads all sources again.
+        let _ = self.search.save(&cache.with_extension(MENTIONS_ENDING));
+        let said = cache.with_extension(SAID_ENDING);
         if std::fs::read_to_string(&said).unwrap_or_default() != passed {
             // Without the file, the line is only repeated.
             let _ = std::fs::write(said, &passed);

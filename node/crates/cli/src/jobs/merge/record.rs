@@ -67,14 +67,16 @@ pub(crate) fn fetched_from(file: &Path) -> Option<String> {
 }
 
 /// The `files` of `dir` that still are as the user or a colleague has fetched them, each with its job.
-pub(crate) fn fetched_among(dir: &Path, files: &Manifest) -> BTreeMap<String, String> {
+///
+/// What a colleague has fetched costs a look at the file, so it is found only if its path `is_asked`.
+pub(crate) fn fetched_among(dir: &Path, files: &Manifest, is_asked: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let records: Vec<_> =
         dir.ancestors().filter_map(|root| Some((dir.strip_prefix(root).ok()?, FetchRecord::of(root)?))).collect();
     let mut fetched = BTreeMap::new();
     for file in &files.files {
         let path = os_path(&file.path);
-        let mark = marks::read(&dir.join(&path), &file.path);
+        let mark = is_asked(&file.path).then(|| marks::read(&dir.join(&path), &file.path)).flatten();
         let recorded = records.iter().filter_map(|(below, record)| record.get(&path_text(&below.join(&path))));
         let known = recorded.chain(&mark).filter(|known| known.is(Some(&file.kind))).max_by_key(|known| known.order);
         fetched.extend(known.map(|known| (file.path.clone(), known.start_of_id())));
