@@ -30,7 +30,7 @@ class Anywhere:
 
     def test_an_array_knows_a_checkpoint_in_a_copy_of_the_directory(self):
         self.write({"code": ""})
-        self.sh(f"{SAVES}; echo $FNODE_JOB | tee outputs/final/weights > outputs/last.ckpt", "--checkpoint=outputs")
+        self.sh(f"{SAVES}; echo $FNODE_JOB_ID | tee outputs/final/weights > outputs/last.ckpt", "--checkpoint=outputs")
         self.project = shutil.copytree(self.project, self.project.with_suffix(".copy"), copy_function=shutil.copyfile)
         files, said = self.files_of_array("--checkpoint=outputs")
         self.assertEqual([path for path in files if path.startswith("./")], ["./prepared"])
@@ -39,7 +39,7 @@ class Anywhere:
 
     def test_an_array_gets_the_save_that_it_names_and_no_other(self):
         self.write({"code": ""})
-        self.sh("mkdir runs/pre runs/ft; echo $FNODE_JOB | tee runs/pre/last.ckpt > runs/ft/next.ckpt", "--checkpoint=runs")
+        self.sh("mkdir runs/pre runs/ft; echo $FNODE_JOB_ID | tee runs/pre/last.ckpt > runs/ft/next.ckpt", "--checkpoint=runs")
         self.assertEqual(self.files_of_array(arguments=["init=runs/pre/last.ckpt"])[0], ["./runs/pre/last.ckpt"])
         said = self.files_of_array("--checkpoint=runs", arguments=["init=runs/pre/last.ckpt"])[1]
         self.assertRegex(said, r"add --input \S+:runs/pre/last.ckpt")
@@ -184,7 +184,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
 
     def test_work_that_becomes_an_array_loses_a_fetched_checkpoint(self):
         self.write({"code": ""})
-        self.sh("echo $FNODE_JOB > runs/last.ckpt", "--checkpoint=runs")
+        self.sh("echo $FNODE_JOB_ID > runs/last.ckpt", "--checkpoint=runs")
         command = "--", "find", ".", "-type", "f"
         self.fnode("submit", "--name=single", "--wait", *command)
         self.fnode("schedule", "add", "@yearly", "--name=single-each-year", *command)

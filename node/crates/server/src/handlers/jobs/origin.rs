@@ -87,7 +87,8 @@ pub(crate) async fn of_files(
     let found = index.writers(&sought, WRITERS_MAX, &preferred).await?;
     let mut jobs = BTreeMap::new();
     for (path, writers) in request.files.into_keys().zip(found) {
-        if let Some(writer) = writers.iter().find(|writer| !writer.was_submitted) {
+        let made = writers.iter().filter(|writer| !writer.was_submitted);
+        if let Some(writer) = made.min_by_key(|writer| writer.path != path) {
             jobs.insert(path, writer.job.to_string());
         }
     }
