@@ -2,8 +2,10 @@
 
 import hashlib
 import json
+import mmap
 import os
 import random
+import subprocess
 import unittest
 
 from support import tiers
@@ -192,14 +194,39 @@ class Directories(unittest.TestCase):
         until(lambda: not self.directories(), self.directories)
         self.assertEqual(self.run_job()[0], seen)
 
-    def test_a_directory_that_is_still_open_is_not_passed_on(self):
+    def waiting_job(self):
+        self.job = self.ada.json("submit", "p", "--", "sh", "-c", "until test -e end; do sleep 0.05; done")["id"]
+        return until(lambda: list(self.lab.home("a").glob("jobs/*/work")))[0]
+
+    def test_a_file_that_is_still_open_is_not_passed_on(self):
         self.begin()
-        job = self.ada.json("submit", "p", "--", "sh", "-c", "until test -e end; do sleep 0.05; done")["id"]
-        (work,) = until(lambda: list(self.lab.home("a").glob("jobs/*/work")))
-        with (work / "9/9").open("a"):
+        first, _ = self.run_job()
+        work = self.waiting_job()
+        with (work / "8/8").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
             (work / "end").touch()
-            self.ada.run("job", "wait", job)
+            self.ada.run("job", "wait", self.job)
+            until(lambda: self.directories() == {"spare"}, self.directories)
+            mapped[0:1] = b"x"
+            self.assertEqual(self.run_job()[0], first)
+
+    def test_a_directory_in_which_a_process_stands_is_not_passed_on(self):
+        self.begin()
+        work = self.waiting_job()
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=work / "9"):
+            (work / "end").touch()
+            self.ada.run("job", "wait", self.job)
             until(lambda: not self.directories(), self.directories)
+
+    def test_a_job_in_a_watched_directory_has_the_outputs_and_the_metrics_of_the_first(self):
+        self.begin()
+        script = f"{VANDAL}chmod 700 .; mkdir 8/logs; printf 'step,loss\\n1,0.5\\n' >8/logs/metrics.csv; ln 7/7 $TMPDIR/7; echo >>$TMPDIR/7"
+        seen = []
+        for _ in range(3):
+            # Unlike `run_job`, it does not read all files.
+            job = self.ada.json("submit", "p", "--wait", "--", "sh", "-ec", script)["id"]
+            until(lambda: self.directories() == {"spare"}, self.directories)
+            seen.append((self.ada.json("job", "show", job)["outputs"], "loss" in self.ada.run("job", "show", job)))
+        self.assertEqual(seen, [(seen[0][0], True)] * 3)
 
     def test_a_node_without_room_keeps_nothing(self):
         self.begin(config='blobs_max = "5MiB"')

@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use directories::archive::{Archived, archive};
+pub use directories::decoded::SharedBundle;
 pub use directories::ignore_files::is_ignored;
 pub use directories::manifests::{DATA_FILES_MAX, VERSION_FILES_MAX, fits_version, is_small_enough};
 pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped, modes_of_job};
@@ -29,6 +30,7 @@ pub use directories::scan::PackProgress;
 pub use directories::survey::{DirSurvey, survey, survey_data};
 pub use directories::times::{Checkout, is_compiled, time_of_content};
 pub use directories::walk::{LEFT_OUT, VENV_MARK, seen_by_git};
+pub use directories::watch::TouchedPaths;
 pub use error::{BlobError, PackError, UnpackError};
 pub use store::BlobFiles;
 pub use store::checkpoints::NotedCheckpoint;

@@ -1,9 +1,11 @@
 //! Reads bundles and makes them durable. The files of a small bundle are stored in the log entry of its submission.
 
+use std::sync::Arc;
+
 use proto::blob::FileKind;
 use proto::event::INLINE_MAX;
 use proto::job::{BundleRef, StartFailure};
-use proto::{ContentId, Manifest, codec};
+use proto::{ContentId, GroupSpec, Manifest, codec};
 
 use crate::error::NodeError;
 use blobs::{BlobStore, PackError, UnpackError};
@@ -12,6 +14,11 @@ use local::home::ARTIFACTS_DIR;
 /// Reads the manifest `id`, which must be on this node.
 pub(crate) fn read_manifest(blobs: &BlobStore, id: ContentId) -> Result<Manifest, NodeError> {
     blobs.read_manifest(id)?.ok_or_else(|| NodeError::Unknown(format!("{id} is not a bundle")))
+}
+
+/// The files that a job was submitted with. `None` if it has none, or their list is not on this node.
+pub(crate) fn submitted_files(blobs: &BlobStore, spec: &GroupSpec) -> Option<Arc<Manifest>> {
+    blobs.read_bundle(spec.bundle?.manifest).ok()?
 }
 
 /// The hashes of all files in a manifest, and of the manifest itself.

@@ -27,7 +27,7 @@ pub use remote::{caches_attributes, refresh_attributes};
 pub use remove::{remove_or_log, remove_tree};
 pub use rewrites::RewriteWatch;
 pub use stamp::{Stamp, now_ns};
-pub use writers::{OpenPaths, is_appended, is_open_for_writing};
+pub use writers::{WorkingDirectories, is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;
@@ -329,6 +329,20 @@ impl JobDirectory {
         let directory = self.check(open_below(&self.directory, path, OFlags::RDONLY | OFlags::DIRECTORY, 0)?)?;
         let entries = fs::read_dir(path_of(&directory))?.collect::<io::Result<Vec<_>>>()?;
         Ok(entries.into_iter().map(|entry| (entry.file_name(), entry.metadata())))
+    }
+
+    /// Like [`Self::entries`], for those with these `names`. A name has no `/`.
+    ///
+    /// # Errors
+    /// The same as for [`Self::read`].
+    pub fn entries_named(
+        &self,
+        path: &Path,
+        names: impl Iterator<Item = OsString>,
+    ) -> io::Result<Vec<(OsString, io::Result<Metadata>)>> {
+        let directory = self.check(open_below(&self.directory, path, OFlags::RDONLY | OFlags::DIRECTORY, 0)?)?;
+        let opened = path_of(&directory);
+        Ok(names.map(|name| (name.clone(), opened.join(name).symlink_metadata())).collect())
     }
 
     /// Rejects files of other users, except those that everyone may read. A hard link or a renamed file can bring them

@@ -29,24 +29,22 @@ pub fn is_open_for_writing(file: &File) -> Option<bool> {
     }
 }
 
-/// The working directories and open files of the other visible processes. Each is a link in `/proc` with its target.
-pub struct OpenPaths(Vec<(PathBuf, PathBuf)>);
+/// The working directories of the other visible processes. Each is a link in `/proc` with its target.
+pub struct WorkingDirectories(Vec<(PathBuf, PathBuf)>);
 
-impl OpenPaths {
-    /// Reads those that lead through a directory called `name`. This takes milliseconds.
+impl WorkingDirectories {
+    /// Reads those that lead through a directory called `name`. This takes one system call for each process.
     #[must_use]
     pub fn below(name: &str) -> Self {
         let own = std::process::id();
-        let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
         let is_other = |it: &fs::DirEntry| it.file_name().to_string_lossy().parse().is_ok_and(|id: u32| id != own);
-        let links =
-            |it: fs::DirEntry| list(it.path().join("fd")).map(|open| open.path()).chain([it.path().join("cwd")]);
         // Following every link could wait for a server that is down.
         let read = |link: PathBuf| {
             let target = fs::read_link(&link).ok()?;
             target.iter().any(|part| part == name).then_some((link, target))
         };
-        Self(list("/proc".into()).filter(is_other).flat_map(links).filter_map(read).collect())
+        let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter(is_other);
+        Self(processes.filter_map(|process| read(process.path().join("cwd"))).collect())
     }
 
     /// Whether one of them is in `dir`. Its process may see `dir` below another path.

@@ -1,19 +1,65 @@
-//! Keeps the last long manifest in its decoded form. On the way to a job, a node needs it about five times.
+//! Keeps manifests in their decoded form: the last long one, and those from which the directories of jobs were made.
 
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
 
 use proto::{ContentId, Manifest, codec};
 
 use super::manifests::FILES_MAX;
 use crate::threads::lock;
-use crate::{BlobError, BlobStore};
+use crate::{BlobError, BlobStore, UnpackError};
 
 /// A shorter manifest is decoded in a millisecond.
 const FILES_MIN: usize = 1_000;
 
 pub(super) type LastManifest = Mutex<Option<(ContentId, Arc<Manifest>)>>;
+/// Each has the number of removed blobs at the time when all its files were stored.
+pub(super) type SharedBundles = Mutex<BTreeMap<ContentId, (Weak<Manifest>, u64)>>;
+
+/// A checked manifest with its id. The jobs with one bundle share it.
+#[derive(Clone)]
+pub struct SharedBundle {
+    pub(super) id: ContentId,
+    pub(super) files: Arc<Manifest>,
+}
+
+impl SharedBundle {
+    #[must_use]
+    pub fn files(&self) -> &Manifest {
+        &self.files
+    }
+}
 
 impl BlobStore {
+    /// Checks the manifest `id`. All its files were stored when [`crate::BlobFiles::removals`] had this value.
+    ///
+    /// # Errors
+    /// The manifest is not valid.
+    pub fn share_bundle(&self, id: ContentId, files: Manifest, removals: u64) -> Result<SharedBundle, UnpackError> {
+        files.check()?;
+        let mut all = lock(&self.directories.bundles);
+        all.retain(|_, (files, _)| files.strong_count() > 0);
+        let files = all.get(&id).and_then(|(known, _)| known.upgrade()).unwrap_or_else(|| Arc::new(files));
+        all.insert(id, (Arc::downgrade(&files), removals));
+        Ok(SharedBundle { id, files })
+    }
+
+    /// The bundle `id`, if the directory of a job has it, and no blob has gone since all its files were stored.
+    #[must_use]
+    pub fn complete_bundle(&self, id: ContentId) -> Option<SharedBundle> {
+        let (files, removals) = lock(&self.directories.bundles).get(&id)?.clone();
+        Some(SharedBundle { id, files: files.upgrade().filter(|_| removals == self.removals())? })
+    }
+
+    /// Like [`Self::read_manifest`], but without any work if the directory of a job has the bundle.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_bundle(&self, id: ContentId) -> Result<Option<Arc<Manifest>>, BlobError> {
+        let shared = lock(&self.directories.bundles).get(&id).and_then(|(files, _)| files.upgrade());
+        if shared.is_some() { Ok(shared) } else { Ok(self.read_manifest(id)?.map(Arc::new)) }
+    }
+
     /// `None` if the blob is no manifest. The blob is read and verified each time.
     ///
     /// # Errors

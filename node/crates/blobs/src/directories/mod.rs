@@ -2,7 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod data;
-mod decoded;
+pub(crate) mod decoded;
 pub(crate) mod ignore_files;
 pub(crate) mod linked;
 pub(crate) mod links;
@@ -14,6 +14,7 @@ pub(crate) mod survey;
 pub(crate) mod times;
 pub(crate) mod unpack;
 pub(crate) mod walk;
+pub(crate) mod watch;
 pub(crate) mod working;
 
 use std::sync::Mutex;
@@ -22,7 +23,8 @@ use std::sync::Mutex;
 #[derive(Default)]
 pub(crate) struct DirectoryState {
     manifest: decoded::LastManifest,
+    bundles: decoded::SharedBundles,
     linked: linked::LinkedDirectories,
     times: Mutex<times::GivenTimes>,
-    spare: Mutex<unpack::spare::SpareFiles>,
+    spare: unpack::spare::SpareDirectories,
 }

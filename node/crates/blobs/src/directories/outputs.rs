@@ -4,15 +4,15 @@
 //! A file is not read again if its stat (size, mtime, ctime, inode) is the same as after unpacking or at the last call
 //! (see `stat_cache.rs`). This is safe, because unpacking sets the modification times to the past. Any later write
 //! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are
-//! hashed.
+//! hashed. In a directory that is watched (`watch.rs`), only the touched entries are looked at.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use proto::Manifest;
 use proto::blob::{FileKind, os_path};
+use proto::{Manifest, ManifestFile};
 
 use crate::BlobStore;
 use crate::directories::linked::is_linked_directory;
@@ -20,6 +20,7 @@ use crate::directories::manifests::{DATA_FILES_MAX, is_small_enough};
 use crate::directories::scan::DirScan;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{WalkedEntry, WalkedKind, walk_job};
+use crate::directories::watch::TouchedPaths;
 use crate::error::{BlobError, PackError, at};
 use job_files::JobDirectory;
 use job_files::now_ns;
@@ -107,7 +108,8 @@ impl BlobStore {
     /// [`PackError`], for example if the disk is full. The files stay in the directory, and a later call can succeed.
     pub fn collect(&self, how: Collecting<'_>) -> Result<Outputs, PackError> {
         let (mut outputs, taken_ns) = (Outputs::default(), now_ns());
-        let mut found = walk_job(how.dir, how.has_ended, &mut BTreeMap::new(), |odd| {
+        let touched = if how.original.is_some() { self.touched_paths(how.path) } else { TouchedPaths::everything() };
+        let mut found = walk_job(how.dir, &touched, how.has_ended, &mut BTreeMap::new(), |odd| {
             let (path, reason) = match odd {
                 PackError::Unreadable { ref source, .. } if !is_lasting(source) => return Err(odd),
                 odd => skip_reason(odd)?,
@@ -119,12 +121,9 @@ impl BlobStore {
         let original = how.original.unwrap_or(&nothing);
         let given = how.original.and_then(|_| self.given_stamps(how.path));
         let cache = given.unwrap_or_else(|| StatCache::load(self, &canonical(how.path)).into());
-        let removed = removed(how.dir, &found, original);
+        let removed = removed(how.dir, &found, touched.among(original));
         let is_input = |kind: &WalkedKind| matches!(kind, WalkedKind::Link(to) if is_linked_directory(Path::new(to)));
         found.retain(|entry| !is_unchanged(entry, original, &cache));
-        if how.has_ended && how.original.is_some() && found.iter().all(|entry| original.get(&entry.path).is_none()) {
-            self.note_unchanged(how.path);
-        }
         found.retain(|entry| !(how.is_ignored)(&entry.path) && !is_input(&entry.kind));
         let mut scan = DirScan::new(found, taken_ns);
         scan.manifest.removed = removed;
@@ -192,9 +191,9 @@ impl BlobStore {
 ///
 /// # Errors
 /// [`PackError`]. A later call can succeed.
-pub fn modes_of_job(dir: &JobDirectory) -> Result<BTreeMap<String, u32>, PackError> {
+pub fn modes_of_job(dir: &JobDirectory, touched: &TouchedPaths) -> Result<BTreeMap<String, u32>, PackError> {
     let mut modes = BTreeMap::new();
-    walk_job(dir, true, &mut modes, |odd| match odd {
+    walk_job(dir, touched, true, &mut modes, |odd| match odd {
         PackError::Unreadable { ref source, .. } if !is_lasting(source) => Err(odd),
         odd => skip_reason(odd).map(drop),
     })?;
@@ -226,14 +225,14 @@ impl Outputs {
 
 /// Returns the entries of `original` that no longer exist. Entries that were only not visited, for example in
 /// unreadable directories or caches, still exist.
-fn removed(made: &JobDirectory, found: &[WalkedEntry], original: &Manifest) -> Vec<String> {
+fn removed(made: &JobDirectory, found: &[WalkedEntry], original: Vec<&ManifestFile>) -> Vec<String> {
     // Both lists are sorted.
     let mut found = found.iter().map(|entry| entry.path.as_str()).peekable();
     let mut is_found = |path: &str| {
         while found.next_if(|&other| other < path).is_some() {}
         found.peek().is_some_and(|&other| other == path)
     };
-    let gone = original.files.iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
+    let gone = original.into_iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
     gone.map(|was| was.path.clone()).collect()
 }
 

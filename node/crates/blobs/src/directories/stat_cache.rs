@@ -22,7 +22,7 @@ const VERSION: u8 = 1;
 const CACHE_MAX: usize = 1 << 30;
 
 /// The files of one directory by their relative path.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct StatCache {
     entries: BTreeMap<String, (Stamp, ContentId)>,
 }
@@ -51,10 +51,8 @@ impl StatCache {
         self.entries.get(path).filter(|(seen, _)| seen == stamp).map(|&(_, id)| id)
     }
 
-    /// Whether a file below the directory `dir` is recorded.
-    pub(super) fn has_below(&self, dir: &str) -> bool {
-        let start = format!("{dir}/");
-        self.entries.range(start.clone()..).next().is_some_and(|(path, _)| path.starts_with(&start))
+    pub(super) fn forget(&mut self, path: &str) {
+        self.entries.remove(path);
     }
 
     /// A cache of files that were certainly not changed since their stats were read.

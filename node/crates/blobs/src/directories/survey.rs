@@ -1,6 +1,7 @@
 //! [`survey`] calculates the manifest of a directory without storing anything. It is for the command line, which has no
 //! store and sends the daemon only the missing files.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -13,20 +14,27 @@ use crate::directories::links::{OutsideLinks, list};
 use crate::directories::manifests::{check_names, existing_directory};
 use crate::directories::scan::PackProgress;
 use crate::directories::stat_cache::StatCache;
+use crate::directories::times::{RECENT_NS, name_of_edit};
 use crate::directories::walk::{WalkedEntry, WalkedKind, walk_repositories};
 use crate::error::{BlobError, PackError, at};
 use crate::store::ingest::{open_listed, read_unchanged};
 use crate::store::tree::WHOLE_MAX;
 use job_files::{Stamp, now_ns};
 
+/// Each of them takes 30 bytes in the record of a job.
+const EDITS_MAX: usize = 16;
+
 /// The result of [`survey`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct DirSurvey {
     /// The canonical path of the directory.
     pub dir: PathBuf,
     pub manifest: Manifest,
     /// The encoded manifest, as it is stored and sent.
     pub encoded: Vec<u8>,
+    /// The modification times of the files that were edited in the last seconds, in nanoseconds. A node lets two
+    /// versions of a file share a second if their edits do, so that its job need not wait for the next one.
+    pub recent_edits: BTreeMap<String, i64>,
 }
 
 /// Hashes the files that a bundle of `dir` would contain. Files whose stat matches the stat cache in the file `cache`
@@ -90,7 +98,22 @@ fn hash_all(
         let _ = listing.scan.cache.save_file(cache);
     }
     read?;
-    Ok(DirSurvey { dir: listing.root, encoded: codec::encode(&listing.scan.manifest), manifest: listing.scan.manifest })
+    let (recent_edits, manifest) = (recent_edits(&listing.scan.found), listing.scan.manifest);
+    Ok(DirSurvey { dir: listing.root, encoded: codec::encode(&manifest), manifest, recent_edits })
+}
+
+fn recent_edits(found: &[WalkedEntry]) -> BTreeMap<String, i64> {
+    let now = now_ns();
+    let mut recent = Vec::new();
+    for entry in found {
+        if let WalkedKind::File { stamp, .. } = entry.kind
+            && (now - RECENT_NS..=now).contains(&stamp.mtime_ns)
+        {
+            recent.push((stamp.mtime_ns, &entry.path));
+        }
+    }
+    recent.sort_unstable();
+    recent.into_iter().rev().take(EDITS_MAX).map(|(time, path)| (name_of_edit(path), time)).collect()
 }
 
 /// Like [`hash`], but a file that grows, such as the log of another run, counts with the length at which it was listed.

@@ -3,8 +3,9 @@
 //!
 //! The rule is that of a directory in which somebody edits: a file keeps its time until its content changes, and is
 //! then newer than all that earlier jobs have made from it. Forgetting a time is safe, because the next one is new.
+//! Two versions get the same second only if they were edited in the same second, and in the same project.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,20 +14,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use proto::blob::{FileKind, os_path};
 use proto::directory::ORDER_FILE;
-use proto::{ContentId, GroupId, Manifest};
+use proto::{ContentId, GroupId, Manifest, ManifestFile};
 
 use crate::BlobStore;
+use crate::directories::decoded::SharedBundle;
 use crate::directories::manifests::FILES_MAX;
 use crate::threads::lock;
 use job_files::{Stamp, now_ns};
 
-const SECOND_NS: i64 = 1_000_000_000;
+pub(super) const SECOND_NS: i64 = 1_000_000_000;
 /// The times of unpacked files are multiples of this. That tells them from files which the job has written.
 pub(super) const STEP_NS: i64 = 10_000;
 /// A job starts when its times are this far in the past, so that each write is newer. That is one tick of the kernel.
 const PAST_NS: i64 = 11_000_000;
 /// Maximum wait for a second that a path has not had. After a burst, or if the clock was set back, the hash decides.
 const WAIT_MAX_NS: i64 = 3 * SECOND_NS;
+/// For so long, the time of an edit is close enough to the start of its job to stand for it.
+pub(super) const RECENT_NS: i64 = 3 * SECOND_NS;
 /// The file `times` has records of three little-endian numbers: key, content and time. A later one replaces an earlier.
 const RECORD_BYTES: usize = 24;
 /// Beyond this number of records, all are forgotten.
@@ -53,6 +57,36 @@ pub struct Checkout {
     pub owner: Option<(u32, u32)>,
     /// The path of each input, with its linked directory. A version has the same times in all jobs.
     pub inputs: Vec<(String, PathBuf)>,
+    /// Whether inputs will be mounted over the directory.
+    pub has_mounts: bool,
+    /// See [`crate::DirSurvey::recent_edits`].
+    pub recent_edits: BTreeMap<String, i64>,
+}
+
+impl Checkout {
+    pub(super) fn is_of_same_work(&self, other: &Self) -> bool {
+        (&self.user, &self.project, self.owner) == (&other.user, &other.project, other.owner)
+    }
+}
+
+/// The name of a file among the recent edits of a job. The records of jobs should not tell the names of their files.
+pub(super) fn name_of_edit(path: &str) -> String {
+    format!("{:08x}", digest(&[path.as_bytes()]) & 0xffff_ffff)
+}
+
+/// The times for the entries of a manifest, in nanoseconds.
+pub(super) struct FileTimes {
+    pub(super) times: Vec<i64>,
+    /// From this time on, each write is newer than these files.
+    pub(super) past_at_ns: i64,
+}
+
+/// The times that the jobs of an array or a sweep share.
+struct SubmissionTimes {
+    of: (GroupId, ContentId),
+    times: Vec<i64>,
+    /// The positions of the files that count as changed when another project has had other content at their path.
+    compiled: Vec<usize>,
 }
 
 #[derive(Default)]
@@ -60,10 +94,26 @@ pub(super) struct GivenTimes {
     /// `None` until it has been read.
     file: Option<PathBuf>,
     past_ns: i64,
+    /// When the file was read. An earlier daemon may have run jobs until then.
+    loaded_ns: i64,
     records: usize,
     known: HashMap<i64, (i64, i64)>,
     unsaved: Vec<u8>,
-    submissions: VecDeque<((GroupId, ContentId), Vec<i64>)>,
+    submissions: VecDeque<SubmissionTimes>,
+}
+
+struct ChangedFile<'a> {
+    /// Its position in the manifest.
+    at: usize,
+    path: &'a str,
+    /// The keys of its records for the whole node, and for its user and project.
+    of_node: i64,
+    own: i64,
+    /// The key of the record with the time that its last version in this project has got, and the second of that edit.
+    of_edit: i64,
+    content: i64,
+    /// The second of its edit, if that is known.
+    edited: Option<i64>,
 }
 
 /// A time between 2001 and 2020 that depends only on the content, for files that change from job to job.
@@ -76,7 +126,12 @@ fn hashed_ns(content: i64) -> i64 {
     1_000_000_000 * SECOND_NS + content.rem_euclid(600_000_000 * SECOND_NS)
 }
 
-fn time(unix_ns: i64) -> SystemTime {
+pub(super) fn wait_until(unix_ns: i64) {
+    let wait = (unix_ns - now_ns()).clamp(0, WAIT_MAX_NS + 2 * SECOND_NS);
+    std::thread::sleep(Duration::from_nanos(wait.cast_unsigned()));
+}
+
+pub(super) fn time(unix_ns: i64) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(unix_ns.max(0).cast_unsigned())
 }
 
@@ -84,14 +139,9 @@ fn digest(parts: &[&[u8]]) -> i64 {
     i64::from_le_bytes(blake3::hash(&parts.join(&0)).as_bytes().as_chunks().0[0])
 }
 
-/// The index, the path and a digest of the content of each regular file.
-fn regular(manifest: &Manifest, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = (usize, &str, i64)> {
-    manifest.files.iter().enumerate().filter_map(move |(at, file)| match file.kind {
-        FileKind::File { content, .. } if is_wanted(&file.path) => {
-            Some((at, file.path.as_str(), digest(&[&content.0])))
-        }
-        _ => None,
-    })
+/// The path and a digest of the content of a regular file.
+fn regular(file: &ManifestFile) -> Option<(&str, i64)> {
+    Some((file.path.as_str(), digest(&[&proto::results::content(file)?.0])))
 }
 
 /// Moves times forward until the files have the order that they had for the submitter.
@@ -106,11 +156,14 @@ fn in_order(mut times: Vec<i64>, order: &[Vec<String>], manifest: &Manifest) -> 
 }
 
 impl BlobStore {
-    /// The time for each entry of a job's bundle. Waits for the next second if a path has changed twice in this one.
-    fn times_in(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
-        let order = self.submitted_order(manifest).unwrap_or_default();
-        let times = self.with_times(|given, now| in_order(given.choose(checkout, manifest, now), &order, manifest));
-        times.into_iter().map(|ns| time(ns - ns % STEP_NS)).collect()
+    /// The time for each entry of `files`, which are the bundle `id` or a part of it.
+    fn times_in(&self, checkout: &Checkout, id: ContentId, files: &Manifest) -> FileTimes {
+        let order = self.submitted_order(files).unwrap_or_default();
+        let last_write = self.last_write_ns(checkout);
+        let mut chosen =
+            self.with_times(|given, now| in_order(given.choose(checkout, (id, files), last_write, now), &order, files));
+        chosen.times.iter_mut().for_each(|ns| *ns -= *ns % STEP_NS);
+        chosen
     }
 
     /// Lets the next version of these paths start without a wait. A job has overwritten them, so it has given them a
@@ -132,9 +185,9 @@ impl BlobStore {
     /// A linked file has the time at which its blob was stored, with nanoseconds from its hash (`seal.rs`). This moves
     /// it to another second if other content has had the same path and second.
     pub(super) fn separate_times(&self, root: &Path, files: &Manifest) {
-        let read = |(_, path, content)| Some((path, content, root.join(os_path(path)).symlink_metadata().ok()?));
-        let found: Vec<_> = regular(files, |_| true).take(FILES_MAX).filter_map(read).collect();
-        self.with_times(|given, now| {
+        let read = |(path, content)| Some((path, content, root.join(os_path(path)).symlink_metadata().ok()?));
+        let found: Vec<_> = files.files.iter().filter_map(regular).take(FILES_MAX).filter_map(read).collect();
+        let moved = self.with_times(|given, now| {
             let separate = |(path, content, meta): (&str, i64, fs::Metadata)| {
                 let second = given.claim(path, content, meta.mtime(), now);
                 let moved = (second != meta.mtime()).then_some(second * SECOND_NS + meta.mtime_nsec())?;
@@ -148,44 +201,40 @@ impl BlobStore {
             };
             found.into_iter().filter_map(separate).collect()
         });
+        wait_until(moved.past_at_ns);
     }
 
-    /// Returns the times that `choose` gives out, when they have passed.
-    fn with_times(&self, choose: impl FnOnce(&mut GivenTimes, i64) -> Vec<i64>) -> Vec<i64> {
+    fn with_times(&self, choose: impl FnOnce(&mut GivenTimes, i64) -> Vec<i64>) -> FileTimes {
         let mut given = lock(&self.directories.times);
         if given.file.is_none() || given.records > RECORDS_MAX {
             *given = GivenTimes::load(self.dir());
         }
-        // No earlier time will do: another job may have ended just now.
         let now = now_ns();
         let times = choose(&mut given, now);
         given.save();
-        let past_ns = given.past_ns;
-        drop(given);
-        if let Some(last) = times.iter().filter(|time| time.saturating_sub(now) <= WAIT_MAX_NS).max() {
-            let wait = (last + past_ns - now_ns()).clamp(0, WAIT_MAX_NS + past_ns);
-            std::thread::sleep(Duration::from_nanos(wait.cast_unsigned()));
-        }
-        times
+        let last = times.iter().filter(|time| time.saturating_sub(now) <= WAIT_MAX_NS).max();
+        FileTimes { past_at_ns: last.map_or(0, |last| last + given.past_ns), times }
     }
-}
 
-impl BlobStore {
     /// Like [`Self::times_in`], but the files of inputs have the seconds of their linked files.
-    pub(super) fn times_with_inputs(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
+    pub(super) fn times_with_inputs(&self, checkout: &Checkout, bundle: &SharedBundle) -> FileTimes {
+        let manifest = bundle.files();
         if checkout.inputs.is_empty() {
-            return self.times_in(checkout, manifest);
+            return self.times_in(checkout, bundle.id, manifest);
         }
         let mut fixed = HashMap::new();
         for (path, linked) in &checkout.inputs {
             for file in manifest.below(path) {
                 let meta = linked.join(os_path(&file.path[path.len() + 1..])).symlink_metadata();
-                fixed.extend(meta.map(|meta| (&file.path, time(meta.mtime() * SECOND_NS))));
+                fixed.extend(meta.map(|meta| (&file.path, meta.mtime() * SECOND_NS)));
             }
         }
         let files = manifest.files.iter().filter(|file| !fixed.contains_key(&file.path)).cloned().collect();
-        let mut own = self.times_in(checkout, &Manifest { files, removed: Vec::new() }).into_iter();
-        manifest.files.iter().map_while(|file| fixed.get(&file.path).copied().or_else(|| own.next())).collect()
+        let own = Manifest { files, removed: Vec::new() };
+        let FileTimes { times, past_at_ns } = self.times_in(checkout, own.id(), &own);
+        let mut own = times.into_iter();
+        let times = manifest.files.iter().map_while(|file| fixed.get(&file.path).copied().or_else(|| own.next()));
+        FileTimes { times: times.collect(), past_at_ns }
     }
 }
 
@@ -204,7 +253,14 @@ impl GivenTimes {
         let known = bytes.as_chunks::<8>().0.as_chunks::<3>().0.iter().map(record).collect();
         let has_whole_seconds = store.metadata().is_ok_and(|meta| meta.ctime_nsec() == 0);
         let past_ns = PAST_NS + if has_whole_seconds { SECOND_NS } else { 0 };
-        Self { file: Some(file), past_ns, records: bytes.len() / RECORD_BYTES, known, ..Self::default() }
+        Self {
+            file: Some(file),
+            past_ns,
+            loaded_ns: now_ns(),
+            records: bytes.len() / RECORD_BYTES,
+            known,
+            ..Self::default()
+        }
     }
 
     fn save(&mut self) {
@@ -223,40 +279,79 @@ impl GivenTimes {
         }
     }
 
-    /// All changed files get one time, so that no order among them is invented.
-    fn choose(&mut self, checkout: &Checkout, manifest: &Manifest, now: i64) -> Vec<i64> {
-        let id = (checkout.submission, manifest.id());
-        let earlier = self.submissions.iter().position(|(of, _)| *of == id).and_then(|at| self.submissions.remove(at));
-        let is_known = earlier.is_some();
-        let mut times = earlier.map_or_else(|| vec![0; manifest.files.len()], |(_, times)| times);
-        let (mut changed, mut new) = (Vec::new(), now);
-        for (at, path, content) in regular(manifest, |path| !is_known || is_compiled(path)) {
+    /// All changed files get one time, so that no order among them is invented. The jobs of this user and project have
+    /// written nothing after `last_write`.
+    fn choose(
+        &mut self,
+        checkout: &Checkout,
+        (id, manifest): (ContentId, &Manifest),
+        last_write: Option<i64>,
+        now: i64,
+    ) -> Vec<i64> {
+        let of = (checkout.submission, id);
+        let earlier = self.submissions.iter().position(|it| it.of == of).and_then(|at| self.submissions.remove(at));
+        let open = earlier.as_ref().map_or_else(|| (0..manifest.files.len()).collect(), |it| it.compiled.clone());
+        let mut submission = earlier.unwrap_or_else(|| {
+            let compiled = open.iter().copied().filter(|&at| is_compiled(&manifest.files[at].path)).collect();
+            SubmissionTimes { of, times: vec![0; manifest.files.len()], compiled }
+        });
+        let mut changed = Vec::new();
+        for at in open {
+            let Some((path, content)) = regular(&manifest.files[at]) else { continue };
             let of_node = digest(&[path.as_bytes()]);
             let names = [path, &checkout.user, &checkout.project].map(str::as_bytes);
             let own = if is_compiled(path) { of_node } else { digest(&names) };
-            let last = self.known.get(&of_node).copied();
-            if let Some((_, time)) = self.known.get(&own).copied().or(last).filter(|(had, _)| *had == content) {
-                times[at] = time;
+            let last = self.known.get(&own).or(self.known.get(&of_node)).copied();
+            if let Some((_, time)) = last.filter(|(had, _)| *had == content) {
+                submission.times[at] = time;
                 self.note(own, content, time);
             } else {
-                let taken = last.map_or(0, |(_, time)| time - time % SECOND_NS);
-                // Nodes with one home do not know each other's times, so the fraction must differ by chance.
-                new = new.max(taken.saturating_add(SECOND_NS + now % (SECOND_NS / 10)));
-                changed.push((at, of_node, own, content));
+                let edited = checkout.recent_edits.get(&name_of_edit(path)).map(|ns| ns / SECOND_NS);
+                let of_edit = digest(&[&names.join(&0), b"edited"]);
+                changed.push(ChangedFile { at, path, of_node, own, of_edit, content, edited });
             }
         }
-        for (at, of_node, own, content) in changed {
-            if new - now <= WAIT_MAX_NS {
-                times[at] = new;
+        let is_shared = changed.iter().any(|file| is_compiled(file.path));
+        let earliest = self.earliest_time(checkout, last_write.filter(|_| !is_shared), now);
+        let new = self.first_free_time(&changed, earliest, now);
+        for ChangedFile { at, of_node, own, of_edit, content, edited, .. } in changed {
+            submission.times[at] = if new - now <= WAIT_MAX_NS { new } else { hashed_ns(content) };
+            if submission.times[at] == new {
                 self.note(of_node, content, new);
                 self.note(own, content, new);
-            } else {
-                times[at] = hashed_ns(content);
+                edited.inspect(|&second| self.note(of_edit, new, second));
             }
         }
-        self.submissions.push_front((id, times.clone()));
+        let times = submission.times.clone();
+        self.submissions.push_front(submission);
         self.submissions.truncate(SUBMISSIONS_MAX);
         times
+    }
+
+    /// A changed file must be newer than what earlier jobs have made from it. If it was edited a moment ago, and after
+    /// these jobs, it keeps the time of that edit. In a loop of edits and runs, all times are then those by hand.
+    fn earliest_time(&self, checkout: &Checkout, last_write: Option<i64>, now: i64) -> i64 {
+        let last_edit = checkout.recent_edits.values().max().filter(|&&edit| now - edit <= RECENT_NS);
+        match last_edit.zip(last_write) {
+            Some((&edit, write)) => edit.max(write.max(self.loaded_ns) + STEP_NS).min(now),
+            None => now,
+        }
+    }
+
+    /// The first time from `earliest` on at which no file gets the second of a version from another second.
+    fn first_free_time(&self, changed: &[ChangedFile<'_>], earliest: i64, now: i64) -> i64 {
+        let mut free = earliest;
+        for file in changed {
+            let Some(&(_, last)) = self.known.get(&file.of_node) else { continue };
+            let last_edit = self.known.get(&file.of_edit).filter(|(time, _)| *time == last);
+            if file.edited.is_some() && file.edited == last_edit.map(|(_, second)| *second) {
+                free = free.max(last + STEP_NS);
+            } else if free / SECOND_NS <= last / SECOND_NS {
+                // Nodes with one home do not know each other's times, so the fraction must differ by chance.
+                free = (last - last % SECOND_NS).saturating_add(SECOND_NS + now % (SECOND_NS / 100));
+            }
+        }
+        free
     }
 
     /// The first second from `wanted` on that no other content has had at `path`.
@@ -278,25 +373,25 @@ pub(super) fn has_unpacked_time(stamp: &Stamp) -> bool {
 #[cfg(test)]
 mod tests {
     use job_files::JobDirectory;
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::Collecting;
+    use crate::directories::unpack::tests::checkout;
+
+    fn version(path: &str, content: ContentId) -> ManifestFile {
+        ManifestFile { path: path.to_owned(), kind: FileKind::File { content, size: 1, executable: false } }
+    }
 
     #[test]
     fn only_a_file_that_the_last_job_has_left_alone_needs_another_second() {
         let base = tempfile::tempdir().unwrap();
         let store = BlobStore::open(&base.path().join("store")).unwrap();
-        let version = |path: &str, byte: u8| {
-            let kind = FileKind::File { content: store.put_bytes(&[byte]).unwrap(), size: 1, executable: false };
-            proto::ManifestFile { path: path.to_owned(), kind }
-        };
-        let submission = fixtures::samples::group();
-        let checkout =
-            Checkout { user: String::new(), project: String::new(), submission, owner: None, inputs: Vec::new() };
+        let version = |path: &str, byte: u8| version(path, store.put_bytes(&[byte]).unwrap());
         let first = Manifest { files: vec![version("data", 1), version("model", 1)], removed: Vec::new() };
         let path = &base.path().join("work");
-        store.unpack_dated(&first, path, Some(&checkout)).unwrap();
-        let now = Stamp::at(&path.join("data")).unwrap().mtime_ns + 1;
+        store.unpack_for_job(&store.share_bundle(first.id(), first.clone(), 0).unwrap(), path, &checkout()).unwrap();
+        let now = Stamp::at(&path.join("data")).unwrap().mtime_ns + STEP_NS;
         fs::write(path.join("model"), [2]).unwrap();
         let dir = &JobDirectory::open(path).unwrap();
         store
@@ -304,30 +399,50 @@ mod tests {
             .unwrap();
         let next = |path| {
             let files = Manifest { files: vec![version(path, 2)], removed: Vec::new() };
-            lock(&store.directories.times).choose(&checkout, &files, now)[0]
+            lock(&store.directories.times).choose(&checkout(), (files.id(), &files), None, now)[0]
         };
         assert_eq!(next("model"), now);
-        assert_eq!(next("data") / SECOND_NS, now / SECOND_NS + 1);
+        assert_eq!(next("data") / SECOND_NS, (now - STEP_NS) / SECOND_NS + 1);
     }
 
     #[test]
     fn a_new_file_is_newer_than_the_last_write_of_an_earlier_job_and_older_than_the_first_of_its_own() {
         let base = tempfile::tempdir().unwrap();
         let store = BlobStore::open(&base.path().join("store")).unwrap();
-        let kind = FileKind::File { content: store.put_bytes(&[1]).unwrap(), size: 1, executable: false };
-        let submission = fixtures::samples::group();
-        let checkout =
-            Checkout { user: String::new(), project: String::new(), submission, owner: None, inputs: Vec::new() };
         let write = || {
             fs::write(base.path().join("made"), [1]).unwrap();
             base.path().join("made").metadata().unwrap().modified().unwrap()
         };
         for turn in 0..20 {
-            let files = vec![proto::ManifestFile { path: format!("source{turn}"), kind: kind.clone() }];
+            let files = vec![version(&format!("source{turn}"), ContentId::of(&[1]))];
+            let files = Manifest { files, removed: Vec::new() };
             let earlier = write();
-            let given = store.times_in(&checkout, &Manifest { files, removed: Vec::new() })[0];
-            assert!(earlier < given + Duration::from_nanos(STEP_NS.cast_unsigned()), "turn {turn}");
-            assert!(given < write(), "turn {turn}");
+            let given = store.times_in(&checkout(), files.id(), &files);
+            wait_until(given.past_at_ns);
+            assert!(earlier < time(given.times[0] + STEP_NS), "turn {turn}");
+            assert!(time(given.times[0]) < write(), "turn {turn}");
+        }
+    }
+
+    /// The oracle is the time of each edit. In a loop, each edit follows the last job; in a queue, it need not.
+    #[test]
+    fn versions_share_a_second_only_as_by_hand_and_a_loop_never_waits() {
+        const MS: i64 = SECOND_NS / 1_000;
+        for seed in 0..200 {
+            let (mut random, is_loop) = (rand::rngs::StdRng::seed_from_u64(seed), seed % 2 == 0);
+            let (mut given, mut edit, mut end) = (GivenTimes::default(), 1_800_000_000 * SECOND_NS, 0);
+            let mut seconds = HashMap::new();
+            for turn in 0..100_u8 {
+                edit =
+                    if is_loop { edit.max(end) } else { edit.max(end - SECOND_NS) } + random.random_range(1..400) * MS;
+                let now = (edit + random.random_range(20..200) * MS).max(end + MS);
+                let files = Manifest { files: vec![version("a", ContentId::of(&[turn]))], removed: Vec::new() };
+                let checkout = Checkout { recent_edits: BTreeMap::from([(name_of_edit("a"), edit)]), ..checkout() };
+                let time = given.choose(&checkout, (files.id(), &files), Some(end), now)[0];
+                assert!(time > end && (time <= now || !is_loop), "seed {seed}, turn {turn}");
+                assert_eq!(*seconds.entry(time / SECOND_NS).or_insert(edit / SECOND_NS), edit / SECOND_NS, "{seed}");
+                end = now.max(time) + random.random_range(1..100) * MS;
+            }
         }
     }
 }

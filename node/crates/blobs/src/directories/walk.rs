@@ -2,7 +2,7 @@
 //! handle unsupported entries differently, so these are passed to the caller.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -18,6 +18,7 @@ use proto::directory::{FETCHED_MARK, INPUTS_FILE, MODES_FILE, ORDER_FILE};
 use crate::directories::ignore_files::{self, IGNORE_FILE};
 use crate::directories::linked::is_linked_directory;
 use crate::directories::manifests::VERSION_FILES_MAX;
+use crate::directories::watch::TouchedPaths;
 use crate::error::PackError;
 use crate::threads::in_parallel;
 use job_files::JobDirectory;
@@ -179,14 +180,15 @@ fn relative(root: &Path, entry: &DirEntry) -> String {
 /// Like [`walk`], for the directory of a job, which the job may still be changing. Only virtual environments and the
 /// caches of Python's tools are excluded, because a result must not be lost only because its directory is not
 /// submitted. With `unlocks`, the permission to read is restored where it is missing. The paths in errors are also
-/// relative.
+/// relative. Only the `touched` entries are visited.
 pub(super) fn walk_job(
     root: &JobDirectory,
+    touched: &TouchedPaths,
     unlocks: bool,
     modes: &mut BTreeMap<String, u32>,
     odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    walk_inside(root, &TOOL_CACHES, Some(VENV_MARK), unlocks, modes, odd)
+    walk_inside(root, touched, &TOOL_CACHES, Some(VENV_MARK), unlocks, modes, odd)
 }
 
 /// Like [`walk_job`], but excludes only the byte code that Python makes again.
@@ -194,13 +196,14 @@ pub(super) fn walk_all_of_job(
     root: &JobDirectory,
     odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    walk_inside(root, &[], None, false, &mut BTreeMap::new(), odd)
+    walk_inside(root, &TouchedPaths::everything(), &[], None, false, &mut BTreeMap::new(), odd)
 }
 
 /// Leaves out byte code, and the directories that have one of the `excluded` names or that contain the file `mark`.
 /// `modes` gets the permissions other than 644 and 755.
 fn walk_inside(
     root: &JobDirectory,
+    touched: &TouchedPaths,
     excluded: &[&str],
     mark: Option<&str>,
     unlocks: bool,
@@ -217,8 +220,8 @@ fn walk_inside(
             // If this fails and matters, reading the names reports it.
             let _ = root.allow_reading(&os_path(&directory));
         }
-        let entries = match root.entries(&os_path(&directory)) {
-            Ok(entries) => entries,
+        let (entries, mut has_files) = match touched_entries(root, &directory, touched) {
+            Ok(listed) => listed,
             Err(source) => {
                 odd(PackError::Unreadable { path: directory.into(), source })?;
                 continue;
@@ -231,7 +234,6 @@ fn walk_inside(
             inhabited.extend(directory.rsplit_once('/').map(|(parent, _)| parent.to_owned()));
             directories.extend((!is_cache(&directory)).then(|| directory.clone()));
         }
-        let mut has_files = false;
         for (name, meta) in entries {
             // An overlay leaves this in the place of a file that the job has removed from an input.
             if meta.as_ref().is_ok_and(|meta| meta.file_type().is_char_device() && meta.rdev() == 0) {
@@ -261,6 +263,24 @@ fn walk_inside(
     }
     add_empty(&mut found, directories, &inhabited);
     Ok(found)
+}
+
+/// The name of an entry, with its metadata.
+type ListedEntry = (OsString, io::Result<Metadata>);
+
+/// The touched entries of `directory`, and whether it has further ones.
+fn touched_entries(
+    root: &JobDirectory,
+    directory: &str,
+    touched: &TouchedPaths,
+) -> io::Result<(Vec<ListedEntry>, bool)> {
+    let path = os_path(directory);
+    let Some(names) = touched.names_in(directory) else { return Ok((root.entries(&path)?.collect(), false)) };
+    let mut entries = root.entries_named(&path, names.iter().map(|name| os_path(name).as_os_str().to_owned()))?;
+    entries.retain(|(_, meta)| !meta.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
+    // Only a directory that has lost an entry can have become empty.
+    let has_others = entries.len() == names.len() || directory.is_empty() || root.names(&path)?.len() > entries.len();
+    Ok((entries, has_others))
 }
 
 /// Adds the empty directories, and sorts the entries.

@@ -90,7 +90,7 @@ impl Directories {
         let surveyed = match hash(client, dir, has_repositories, is_quiet) {
             // The files of a run come back, so it needs a directory even if that is empty.
             Err(CliError::Pack(blobs::PackError::Empty(dir))) if choices.is_run => {
-                DirSurvey { dir, encoded: Vec::new(), manifest: Manifest::default() }
+                DirSurvey { dir, ..DirSurvey::default() }
             }
             surveyed => surveyed?,
         };
@@ -102,6 +102,10 @@ impl Directories {
 impl HashedDirectory {
     pub(super) fn files(&self) -> &Manifest {
         &self.surveyed.manifest
+    }
+
+    pub(super) fn recent_edits(&self) -> &BTreeMap<String, i64> {
+        &self.surveyed.recent_edits
     }
 
     /// Sends `files` as a bundle, with the small files that describe them to the node. With `--active-env`, the job gets
@@ -200,7 +204,8 @@ fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> 
 /// Sends the manifest and the missing files.
 async fn store(client: &mut Client, dir: &Path, bundle: Bundle, is_quiet: bool) -> Result<Sent, CliError> {
     let Bundle { files, generated } = bundle;
-    let surveyed = DirSurvey { dir: dir.to_owned(), encoded: codec::encode(&files), manifest: files };
+    let surveyed =
+        DirSurvey { dir: dir.to_owned(), encoded: codec::encode(&files), manifest: files, ..DirSurvey::default() };
     let manifest = Bytes::from(surveyed.encoded.clone());
     let manifest_bytes = manifest.len() as u64;
     let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;

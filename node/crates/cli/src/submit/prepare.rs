@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use api::submit::SubmitRequest;
+use api::submit::{Choices, SubmitRequest};
 use proto::Manifest;
 
 use super::bundle::{Directories, Sent};
@@ -108,6 +108,7 @@ impl Preparation {
         let (environment, note) = super::environment(&sent.files, dir, job)?;
         messages.note(note.filter(|_| !self.is_quiet));
         job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
+        Choices::edit(&mut job.env, |it| it.recent_edits.clone_from(directory.recent_edits()));
 
         // 6. The job gets the variables that these files name.
         self.variables.apply(Some(dir), &sent.files, job);

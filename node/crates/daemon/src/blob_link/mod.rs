@@ -312,10 +312,23 @@ impl BlobLink {
     ) -> Result<Result<(), UnpackError>, NodeError> {
         let mut repairs = 0;
         loop {
-            let files = self.fetch_bundle(manifest, providers).await?;
+            let removals = self.blobs.removals();
+            let bundle = match self.blobs.complete_bundle(manifest).filter(|_| repairs == 0) {
+                Some(bundle) => bundle,
+                None => {
+                    match self.blobs.share_bundle(manifest, self.fetch_bundle(manifest, providers).await?, removals) {
+                        Ok(bundle) => bundle,
+                        Err(invalid) => return Ok(Err(invalid)),
+                    }
+                }
+            };
             let (blobs, dest, checkout) = (self.blobs.clone(), dest.to_owned(), checkout.clone());
             let unpack = move || {
-                let unpacked = blobs.unpack_dated(&files, &dest, checkout.as_ref());
+                let files = bundle.files();
+                let unpacked = match &checkout {
+                    Some(checkout) => blobs.unpack_for_job(&bundle, &dest, checkout),
+                    None => blobs.unpack(files, &dest),
+                };
                 if unpacked.as_ref().is_err_and(UnpackError::is_repairable) {
                     // Find all damaged files now, so that they are fetched together.
                     for (id, _) in files.contents() {

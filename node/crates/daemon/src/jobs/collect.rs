@@ -4,6 +4,7 @@
 use std::io::Read as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use job_files::JobDirectory;
@@ -201,9 +202,9 @@ fn store_files_of_rank(run: &LocalAttempt, result: &AttemptFinished) -> Result<O
 /// The files in the working directory. With `has_save`, a checkpoint directory in it was stored separately.
 fn outputs(run: &LocalAttempt, result: &AttemptFinished, has_save: bool) -> Result<Outputs, PackError> {
     let has_started = result.started_unix_ms > 0 || run.attempt.node_rank() > 0;
-    let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&run.context.blobs, bundle.manifest).ok());
-    let start = layout::start_files(&run.context.home, run.attempt).or_else(read);
-    let original = start.as_ref();
+    let start = layout::start_files(&run.context.home, run.attempt).map(Arc::new);
+    let start = start.or_else(|| bundle::submitted_files(&run.context.blobs, &run.spec));
+    let original = start.as_deref();
     let path = layout::work_dir(&run.context.home, run);
     let dir = match JobDirectory::open(&path) {
         Ok(dir) => dir,

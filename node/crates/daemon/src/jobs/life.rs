@@ -81,6 +81,7 @@ pub(super) async fn live(
     let began = Instant::now();
     let collected = Box::pin(collect(jobs, run, &ended, round_end, updates)).await?;
     times.storing = began.elapsed();
+    run.context.blobs.note_end(&layout::work_dir(&run.context.home, run));
     updates.send(AttemptUpdate::Collected(collected, (!is_adopted).then_some(times))).ok()
 }
 

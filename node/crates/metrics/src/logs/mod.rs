@@ -18,7 +18,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use job_files::JobDirectory;
@@ -66,12 +66,14 @@ pub struct LogPlaces<'a> {
     pub named: &'a BTreeSet<String>,
     /// Files that were written before this time do not belong to the attempt.
     pub since_unix_ms: u64,
+    /// Whether the attempt may have written anything below this directory of the first root.
+    pub has_changes: &'a dyn Fn(&Path) -> bool,
     /// Whether the node has put a file there, given its path and the time of its last change.
     pub is_given: &'a dyn Fn(&str, u64) -> bool,
     /// Whether such a file, or an older one, comes from a checkpoint. The track file then has its values already.
     pub is_restored: &'a dyn Fn(&str) -> bool,
     /// The files that the job has found in the first of the `roots`.
-    pub start_files: &'a dyn Fn() -> Option<Rc<Manifest>>,
+    pub start_files: &'a dyn Fn() -> Option<Arc<Manifest>>,
     /// The content of one of them, by its hash and its size.
     pub read_given: &'a dyn Fn(ContentId, u64) -> Option<Vec<u8>>,
 }
@@ -165,7 +167,7 @@ impl LogImporter {
         let mut files = if reason != ImportReason::Routine || self.next_search.is_none_or(|at| at <= began) {
             let named: Vec<Pattern> = places.named.iter().filter_map(|it| Pattern::parse(it).ok()).collect();
             // Until its end, the job may append to an old table.
-            let found = search::find(places.roots, &named, if reason.is_last() { places.since_unix_ms } else { 0 });
+            let found = search::find(places, &named, if reason.is_last() { places.since_unix_ms } else { 0 });
             self.next_search = Some(began + began.elapsed() * PAUSE_FACTOR);
             let events = found.iter().filter(|file| file.format == LogFormat::Events);
             self.event_directories = events.map(|file| file.directory().to_owned()).collect();

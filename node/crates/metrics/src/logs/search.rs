@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use proto::version::Pattern;
 
-use super::json;
+use super::{LogPlaces, json};
 
 /// Directories that contain many files and no logs.
 const SKIPPED: [&str; 5] = [".git", "__pycache__", "site-packages", "node_modules", "conda-meta"];
@@ -75,11 +75,11 @@ impl LogFile {
     }
 }
 
-/// The files below `roots`, with the older ones of a format first. A job may replace a directory with a link during
+/// The files in the changed directories of `places`, with the older ones of a format first. A job may replace a directory with a link during
 /// the search, so the files must be opened with care. Tables and JSON from before `since_unix_ms` are left out.
-pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern], since_unix_ms: u64) -> Vec<LogFile> {
+pub(super) fn find(places: &LogPlaces<'_>, named: &[Pattern], since_unix_ms: u64) -> Vec<LogFile> {
     let mut files = Vec::new();
-    for (root, (title, top)) in roots.iter().enumerate().filter(|(_, (_, top))| !top.is_symlink()) {
+    for (root, (title, top)) in places.roots.iter().enumerate().filter(|(_, (_, top))| !top.is_symlink()) {
         let mut pending = vec![PathBuf::new()];
         while let Some(below) = pending.pop() {
             let before = (files.len(), pending.len());
@@ -92,7 +92,7 @@ pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern], since_unix_ms: 
                     pending.truncate(before.1);
                     break;
                 } else if kind.is_dir() && !SKIPPED.contains(&&*text) && below.as_os_str().len() < PATH_LEN_MAX {
-                    pending.push(below.join(&name));
+                    pending.extend(Some(below.join(&name)).filter(|dir| root > 0 || (places.has_changes)(dir)));
                 } else if let Some(format) =
                     format_of(&text).or(is_named.then_some(LogFormat::Table)).filter(|_| kind.is_file())
                     && let Ok(meta) = entry.metadata()

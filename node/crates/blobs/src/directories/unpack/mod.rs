@@ -1,7 +1,10 @@
 //! [`BlobStore::unpack`] creates a directory from a bundle. The manifest is verified before anything is written. The
 //! files are written to a temporary directory, so the target directory is either complete or missing.
 
+mod recycled;
 pub(super) mod spare;
+#[cfg(test)]
+pub(super) mod tests;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -9,35 +12,31 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use proto::blob::{FileKind, os_path};
+use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
 
 use crate::BlobStore;
+use crate::directories::decoded::SharedBundle;
+use crate::directories::manifests::size_of;
 use crate::directories::stat_cache::StatCache;
-use crate::directories::times::Checkout;
+use crate::directories::times::{Checkout, FileTimes, SECOND_NS, time, wait_until};
 use crate::error::{UnpackError, at};
 use crate::store::ingest::{Copying, ahead};
 use crate::store::packs::runs::{PackedRuns, RUN_BLOBS};
 use crate::store::tree::WHOLE_MAX;
 use crate::store::verified::{hash_from_start, hash_of};
 use crate::threads::in_parallel;
-use job_files::Stamp;
+use job_files::{Stamp, now_ns};
+use recycled::JobTree;
+use spare::CopySize;
 
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 64;
-
-/// The times of unpacked files: `times`, and then a whole second in the past. Any later write changes the time,
-/// also if it writes the same content. [`BlobStore::collect_outputs`] therefore does not need to read unchanged files.
-fn or_past(times: &[SystemTime]) -> impl Iterator<Item = SystemTime> {
-    let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    times
-        .iter()
-        .copied()
-        .chain(std::iter::repeat(SystemTime::UNIX_EPOCH + Duration::from_secs(now_s.saturating_sub(1))))
-}
 
 impl BlobStore {
     /// Creates the directory `dest` with the files of the bundle. Files share disk blocks with the blobs if the file
@@ -48,40 +47,45 @@ impl BlobStore {
     /// # Errors
     /// [`UnpackError`]. `dest` is unchanged in this case, and a damaged blob is removed.
     pub fn unpack(&self, manifest: &Manifest, dest: &Path) -> Result<(), UnpackError> {
-        self.unpack_dated(manifest, dest, None)
+        manifest.check()?;
+        // With a time in the past, any later write changes the time, also if it writes the same content.
+        let past = time((now_ns() / SECOND_NS - 1) * SECOND_NS);
+        let aside = Aside::create(dest)?;
+        let entries = Vec::from_iter(manifest.files.iter().map(|file| (file, past)));
+        let mut stamps = StatCache::default();
+        self.write_entries(&entries, &aside.0, None, &mut stamps)?;
+        aside.finish(dest)?;
+        let saved = fs::canonicalize(dest).map_err(at("find", dest)).and_then(|real| stamps.save(self, &real));
+        // The cache is optional. Without it, collecting the directory must read more files.
+        if let Err(error) = saved {
+            tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle");
+        }
+        Ok(())
     }
 
-    /// Like [`BlobStore::unpack`], for a job. The files of a `checkout` keep their times from job to job.
+    /// Like [`BlobStore::unpack`], for a job. The files of a `checkout` keep their times from job to job, and only those
+    /// are written that the directory of an earlier job lacks.
     ///
     /// # Errors
     /// The same.
-    pub fn unpack_dated(
-        &self,
-        manifest: &Manifest,
-        dest: &Path,
-        checkout: Option<&Checkout>,
-    ) -> Result<(), UnpackError> {
-        manifest.check()?;
-        let name = dest.file_name().ok_or_else(|| UnpackError::Exists(dest.to_owned()))?;
-        let parent = match dest.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        let mut aside = name.to_owned();
-        aside.push(format!(".partial-{}-{}", std::process::id(), rand::random::<u32>()));
-        let aside = Aside(parent.join(aside));
-        let cache = self.write_tree(manifest, &aside.0, checkout)?;
-        // The system only allows this rename to replace an empty directory.
-        fs::rename(&aside.0, dest).map_err(|source| match source.kind() {
-            io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
-                UnpackError::Exists(dest.to_owned())
+    pub fn unpack_for_job(&self, bundle: &SharedBundle, dest: &Path, checkout: &Checkout) -> Result<(), UnpackError> {
+        let files = &bundle.files;
+        let FileTimes { times, past_at_ns } = self.times_with_inputs(checkout, bundle);
+        let aside = Aside::beside(dest)?;
+        let (mut tree, size) = match self.take_spare((files, &times), checkout, &aside.0) {
+            Some(spare) => spare,
+            None => {
+                fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
+                (JobTree::new(Arc::clone(files), times), CopySize::of(files))
             }
-            _ => at("create", dest)(source).into(),
-        })?;
-        // The cache is optional. Without it, collecting the outputs of the job must read more files.
-        if let Err(error) = self.remember(dest, cache, manifest, checkout) {
-            tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle");
-        }
+        };
+        let missing = std::mem::take(&mut tree.missing);
+        let places = missing.iter().filter_map(|path| files.files.binary_search_by(|it| it.path.cmp(path)).ok());
+        let entries = Vec::from_iter(places.map(|at| (&files.files[at], time(tree.times[at]))));
+        self.write_entries(&entries, &aside.0, checkout.owner, Arc::make_mut(&mut tree.stamps))?;
+        aside.finish(dest)?;
+        self.lend(dest, tree, size, checkout.clone());
+        wait_until(past_at_ns);
         Ok(())
     }
 
@@ -101,42 +105,32 @@ impl BlobStore {
         Ok(())
     }
 
-    fn write_tree(
+    /// Writes entries with their times, and notes the `stamps` of the files.
+    fn write_entries(
         &self,
-        manifest: &Manifest,
+        entries: &[(&ManifestFile, SystemTime)],
         root: &Path,
-        checkout: Option<&Checkout>,
-    ) -> Result<StatCache, UnpackError> {
-        let (files, mut stamps) = (&manifest.files, vec![None; manifest.files.len()]);
-        let times = checkout.map(|checkout| self.times_with_inputs(checkout, manifest)).unwrap_or_default();
-        match checkout.and_then(|it| self.take_spare(manifest, &times, it, root)) {
-            Some(right) => right.into_iter().for_each(|(at, stamp)| stamps[at] = Some(stamp)),
-            None => fs::create_dir(root).map_err(at("create", root))?,
-        }
-        let missing: Vec<_> = (0..files.len()).zip(or_past(&times)).filter(|&(at, _)| stamps[at].is_none()).collect();
-        let entries = || missing.iter().map(|&(at, _)| &files[at]);
-        self.check_contents(entries())?;
-        let _room = self
-            .inner
-            .space
-            .reserve(root.parent().unwrap_or(root), entries().map(crate::directories::manifests::size_of).sum())?;
-        make_directories(entries(), root)?;
-        let writer =
-            Writer { store: self, root, owner: checkout.and_then(|it| it.owner), can_share: AtomicBool::new(true) };
-        let write = |group: &&[(usize, SystemTime)]| -> Result<Vec<_>, UnpackError> {
-            let packed = self.inner.packs.read_runs(group.iter().filter_map(|&(at, _)| match files[at].kind {
-                FileKind::File { content, .. } => Some(content),
-                _ => None,
-            }));
-            group.iter().map(|&(at, time)| Ok((at, writer.write(&files[at], time, &packed)?))).collect()
+        owner: Option<(u32, u32)>,
+        stamps: &mut StatCache,
+    ) -> Result<(), UnpackError> {
+        let files = || entries.iter().map(|&(file, _)| file);
+        self.check_contents(files())?;
+        let _room = self.inner.space.reserve(root.parent().unwrap_or(root), files().map(size_of).sum())?;
+        make_directories(files(), root)?;
+        let writer = Writer { store: self, root, owner, can_share: AtomicBool::new(true) };
+        let write = |group: &&[(&ManifestFile, SystemTime)]| -> Result<Vec<_>, UnpackError> {
+            let packed = self.inner.packs.read_runs(group.iter().filter_map(|&(file, _)| content(file)));
+            group.iter().map(|&(file, time)| writer.write(file, time, &packed)).collect()
         };
-        in_parallel(&Vec::from_iter(missing.chunks(RUN_BLOBS)), FILES_PER_THREAD / RUN_BLOBS, write, |_, written| {
-            written.map(|written| written.into_iter().for_each(|(at, stamp)| stamps[at] = stamp))
-        })?;
-        Ok(StatCache::of_settled(files.iter().zip(stamps).filter_map(|(file, stamp)| match file.kind {
-            FileKind::File { content, .. } => Some((file.path.clone(), (stamp?, content))),
-            _ => None,
-        })))
+        let groups = Vec::from_iter(entries.chunks(RUN_BLOBS));
+        in_parallel(&groups, FILES_PER_THREAD / RUN_BLOBS, write, |at, written| {
+            for (&(file, _), stamp) in groups[at].iter().zip(written?) {
+                if let Some((stamp, id)) = stamp.zip(content(file)) {
+                    stamps.note_settled(&file.path, stamp, id);
+                }
+            }
+            Ok(())
+        })
     }
 }
 
@@ -219,6 +213,30 @@ impl Writer<'_> {
 
 /// The temporary directory. It is removed when this value is dropped, unless it was renamed.
 struct Aside(PathBuf);
+
+impl Aside {
+    fn beside(dest: &Path) -> Result<Self, UnpackError> {
+        let mut name = dest.file_name().ok_or_else(|| UnpackError::Exists(dest.to_owned()))?.to_owned();
+        name.push(format!(".partial-{}-{}", std::process::id(), rand::random::<u32>()));
+        Ok(Self(Path::new(".").join(dest.with_file_name(name))))
+    }
+
+    fn create(dest: &Path) -> Result<Self, UnpackError> {
+        let aside = Self::beside(dest)?;
+        fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
+        Ok(aside)
+    }
+
+    /// The system only allows this rename to replace an empty directory.
+    fn finish(self, dest: &Path) -> Result<(), UnpackError> {
+        fs::rename(&self.0, dest).map_err(|source| match source.kind() {
+            io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
+                UnpackError::Exists(dest.to_owned())
+            }
+            _ => at("create", dest)(source).into(),
+        })
+    }
+}
 
 impl Drop for Aside {
     fn drop(&mut self) {

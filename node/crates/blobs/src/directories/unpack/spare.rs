@@ -1,99 +1,99 @@
-//! Passes the files that a job has not changed on to the next job of its user and project, because creating a file
-//! takes ten times as long as checking it. A directory has one job at a time, so it behaves like any other.
+//! Passes the directory of an ended job on to the next job of its user and project. A directory has one job at a time,
+//! so it behaves like any other. `recycled.rs` removes what the last job has done.
 //!
-//! As for outputs, the stat cache shows which files are unchanged. Everything else is removed, when the job has ended
-//! and again before the next one starts. The list is only in memory, and a new daemon removes the directories.
+//! The list is only in memory, and a new daemon removes the directories.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
-use proto::blob::{FileKind, path_text};
-use proto::{ContentId, Manifest};
-use rustix::fs::OFlags;
+use job_files::now_ns;
+use proto::Manifest;
 
+use super::recycled::{self, DirectoryModel, JobTree};
 use crate::BlobStore;
+use crate::directories::manifests::size_of;
 use crate::directories::stat_cache::{StatCache, cache_path};
 use crate::directories::times::Checkout;
-use crate::error::{BlobError, at};
-use crate::threads::{in_parallel, lock};
-use job_files::Stamp;
+use crate::directories::watch::{TouchedPaths, Watches};
+use crate::threads::lock;
 
-/// Fewer files and fewer bytes are made again in less time than the search for processes that still use them takes.
-const FILES_MIN: usize = 256;
-const BYTES_MIN: u64 = 16 << 20;
+/// Estimates for a copy. With them, 256 files take about as long as 12 MiB.
+const TIME_PER_FILE: Duration = Duration::from_micros(50);
+const BYTES_PER_SECOND: f64 = 1e9;
+/// So many files are made in the time that it takes to pass a directory on.
+const FREE_FILES: u32 = 8;
+/// Directories are passed on if their copies would take twice as long as the search for processes that still stand in
+/// them. These are the bounds of that time.
+const WORTH_MIN: Duration = Duration::from_millis(3);
+const WORTH_MAX: Duration = Duration::from_millis(12);
 /// Further directories stay only as long as the short jobs of an array need them.
 const SPARE_MAX: usize = 16;
 const SURPLUS_KEPT: Duration = Duration::from_secs(5);
 const BLOCK_BYTES: u64 = 4 << 10;
-/// Fewer files are not worth the start of a thread.
-const THREADED_FILES: usize = 2_048;
+/// Number of files by which a directory is recognized as an earlier form of a bundle.
+const SAMPLES: usize = 256;
 const UNUSED_MAX: Duration = Duration::from_secs(1_800);
 /// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. On tmpfs, a write to a mapped file may change none of its times.
 const SHOWS_WRITES: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
-/// The flags that the file system itself sets as a directory grows: index, extents and inline data.
-const LAYOUT_FLAGS: u32 = 0x1000 | 0x8_0000 | 0x1000_0000;
 
 #[derive(Default)]
-pub(crate) struct SpareFiles {
+pub(crate) struct SpareDirectories {
+    list: Mutex<DirectoryList>,
+    /// Wakes the jobs that wait for the directory of an ended one.
+    returned: Condvar,
+    watches: Watches,
+}
+
+#[derive(Default)]
+struct DirectoryList {
     /// The directories of jobs.
-    lent: BTreeMap<PathBuf, UnpackedFiles>,
+    lent: BTreeMap<PathBuf, LentDirectory>,
     /// From oldest to newest.
     idle: Vec<SpareDirectory>,
     root: Weak<SpareRoot>,
+    /// The duration of the last search for processes.
+    search_time: Duration,
+    /// When the last job has ended whose directory is no longer lent, in nanoseconds. 0 if none has.
+    last_end_ns: i64,
 }
 
-/// What a job has got.
-#[derive(Clone)]
-struct UnpackedFiles {
+struct LentDirectory {
+    tree: JobTree,
     checkout: Checkout,
-    stamps: GivenStamps,
-    /// Whether the job was found to have changed none of them.
-    is_unchanged: bool,
+    size: CopySize,
+    /// When all results of the job were stored.
+    ended: Option<(Instant, i64)>,
     /// False after an erasure.
     may_be_kept: bool,
-    files: usize,
-    bytes: u64,
-}
-
-/// Those of a small directory need no file, because the next daemon can hash it again.
-#[derive(Clone)]
-enum GivenStamps {
-    InMemory(Arc<StatCache>),
-    InFile(PathBuf),
-}
-
-impl GivenStamps {
-    fn load(&self) -> Arc<StatCache> {
-        match self {
-            Self::InMemory(stamps) => stamps.clone(),
-            Self::InFile(path) => Arc::new(StatCache::load_file(path)),
-        }
-    }
-
-    fn owned_file(&self) -> Option<RemovedOnDrop> {
-        if let Self::InFile(path) = self { Some(RemovedOnDrop(path.clone())) } else { None }
-    }
+    /// The stamps for the next daemon, once the job has run for some seconds.
+    saved_stamps: Option<RemovedOnDrop>,
 }
 
 struct SpareDirectory {
+    tree: JobTree,
     dir: RemovedOnDrop,
-    of: UnpackedFiles,
-    _stamps: Option<RemovedOnDrop>,
+    checkout: Checkout,
+    size: CopySize,
     since: Instant,
     root: Arc<SpareRoot>,
+}
+
+/// What a new directory with the same files would cost.
+#[derive(Clone, Copy)]
+pub(super) struct CopySize {
+    time: Duration,
+    bytes: u64,
 }
 
 /// The parent of all spare directories, which only the node can enter.
 struct SpareRoot {
     dir: RemovedOnDrop,
-    /// The properties of a new directory in it.
-    model: fs::Metadata,
-    attributes: (Option<usize>, Option<u32>),
+    model: DirectoryModel,
 }
 
 struct RemovedOnDrop(PathBuf);
@@ -104,228 +104,245 @@ impl Drop for RemovedOnDrop {
     }
 }
 
+impl CopySize {
+    pub(super) fn of(files: &Manifest) -> Self {
+        let count = u32::try_from(files.files.len()).unwrap_or(u32::MAX).saturating_sub(FREE_FILES);
+        let bytes = files.files.iter().map(|file| size_of(file).next_multiple_of(BLOCK_BYTES)).sum();
+        Self { time: TIME_PER_FILE * count + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND), bytes }
+    }
+}
+
+impl DirectoryList {
+    fn is_worth_keeping(&self, copy_time: Duration) -> bool {
+        copy_time >= (2 * self.search_time).clamp(WORTH_MIN, WORTH_MAX)
+    }
+
+    fn copy_time(&self, works: &[PathBuf]) -> Duration {
+        works.iter().filter_map(|work| self.lent.get(work)).filter(|it| it.may_be_kept).map(|it| it.size.time).sum()
+    }
+}
+
 impl BlobStore {
-    /// Remembers the stamps of an unpacked directory. With a `checkout`, it belongs to a job.
-    pub(super) fn remember(
-        &self,
-        dir: &Path,
-        stamps: StatCache,
-        manifest: &Manifest,
-        checkout: Option<&Checkout>,
-    ) -> Result<(), BlobError> {
-        let files = manifest.files.len();
-        let bytes = manifest.total_bytes();
-        let stamps = if checkout.is_some() && files < FILES_MIN && bytes < BYTES_MIN {
-            GivenStamps::InMemory(Arc::new(stamps))
-        } else {
-            let real = fs::canonicalize(dir).map_err(at("find", dir))?;
-            stamps.save(self, &real)?;
-            GivenStamps::InFile(cache_path(self, &real))
-        };
-        if let Some(checkout) = checkout.cloned() {
-            let given = UnpackedFiles { checkout, stamps, is_unchanged: false, may_be_kept: true, files, bytes };
-            lock(&self.directories.spare).lent.insert(dir.to_owned(), given);
-        }
-        Ok(())
+    /// Remembers what a job has got in `dir`.
+    pub(super) fn lend(&self, dir: &Path, tree: JobTree, size: CopySize, checkout: Checkout) {
+        // The kernel may not report what is written through a mount.
+        let (may_be_kept, watch) = (!checkout.has_mounts, tree.watch.filter(|_| !checkout.has_mounts));
+        let tree = JobTree { watch, ..tree };
+        let lent = LentDirectory { tree, checkout, size, ended: None, may_be_kept, saved_stamps: None };
+        let earlier = lock(&self.directories.spare.list).lent.insert(dir.to_owned(), lent);
+        drop(earlier);
     }
 
     /// The stamps with which a job has got `dir` from this daemon.
     pub(in crate::directories) fn given_stamps(&self, dir: &Path) -> Option<Arc<StatCache>> {
-        let stamps = lock(&self.directories.spare).lent.get(dir)?.stamps.clone();
-        Some(stamps.load())
+        Some(Arc::clone(&lock(&self.directories.spare.list).lent.get(dir)?.tree.stamps))
     }
 
-    pub(crate) fn note_unchanged(&self, dir: &Path) {
-        if let Some(given) = lock(&self.directories.spare).lent.get_mut(dir) {
-            given.is_unchanged = true;
+    /// The paths in `dir` that may differ from what its job has got.
+    #[must_use]
+    pub fn touched_paths(&self, dir: &Path) -> TouchedPaths {
+        let watch = lock(&self.directories.spare.list).lent.get(dir).and_then(|lent| lent.tree.watch.clone());
+        watch.and_then(|watch| watch.touched(dir)).unwrap_or_else(TouchedPaths::everything)
+    }
+
+    /// Gives `dir` to the user of its job, if an earlier job of that user has had it. Returns whether that is so.
+    ///
+    /// # Errors
+    /// An owner cannot be changed.
+    pub fn give_recycled(&self, dir: &Path) -> io::Result<bool> {
+        let touched = self.touched_paths(dir);
+        let list = lock(&self.directories.spare.list);
+        let lent = list.lent.get(dir).filter(|_| !touched.is_replaced(""));
+        let found = lent.and_then(|lent| Some((Arc::clone(&lent.tree.files), lent.checkout.owner?)));
+        drop(list);
+        let Some((files, owner)) = found else { return Ok(false) };
+        fs::set_permissions(dir, fs::Permissions::from_mode(job_files::OWN))?;
+        recycled::give(dir, &files, &touched, owner).map(|()| true)
+    }
+
+    /// Notes that the job in `dir` has ended, and that its results are stored. The next job may wait for `dir` now.
+    pub fn note_end(&self, dir: &Path) {
+        if let Some(lent) = lock(&self.directories.spare.list).lent.get_mut(dir) {
+            lent.ended = Some((Instant::now(), now_ns()));
         }
     }
 
-    /// Moves the unchanged files of ended jobs into a directory in `parent`, if they are worth it. Each of `dirs` has
-    /// the files of one job in its entry `name`.
-    pub fn keep_spare(&self, dirs: &[&PathBuf], name: &str, parent: &Path) {
-        let find = |work: PathBuf| lock(&self.directories.spare).lent.get(&work).cloned().map(|of| (work, of));
-        let ended = Vec::from_iter(dirs.iter().filter_map(|dir| find(dir.join(name))));
-        let is_worth_it = ended.iter().map(|(_, of)| of.files).sum::<usize>() >= FILES_MIN
-            || ended.iter().map(|(_, of)| of.bytes).sum::<u64>() >= BYTES_MIN;
-        let open = (is_worth_it && shows_writes(parent)).then(|| job_files::OpenPaths::below(name));
-        for (work, of) in ended {
-            let stat_cache = of.stamps.owned_file();
-            let is_free = open.as_ref().is_some_and(|open| !open.lead_into(&work));
-            let kept = is_free.then(|| self.set_spare_aside(&work, of, stat_cache, parent)).transpose().unwrap_or_else(
-                |error| {
-                    tracing::debug!(%error, "cannot keep the files of a job for the next");
-                    None
-                },
-            );
-            let mut all = lock(&self.directories.spare);
-            // An erasure may have come in between.
-            if all.lent.remove(&work).is_some_and(|it| it.may_be_kept) {
-                all.idle.extend(kept);
+    /// A time after which no job of this user and project has written anything here. `None` if one of them runs.
+    pub(in crate::directories) fn last_write_ns(&self, checkout: &Checkout) -> Option<i64> {
+        let list = lock(&self.directories.spare.list);
+        let mut own = list.lent.values().filter(|lent| lent.checkout.is_of_same_work(checkout));
+        own.try_fold(list.last_end_ns, |last, lent| Some(last.max(lent.ended?.1)))
+    }
+
+    /// Whether [`Self::keep_spare`] would keep these directories.
+    #[must_use]
+    pub fn is_worth_keeping(&self, works: &[PathBuf]) -> bool {
+        let list = lock(&self.directories.spare.list);
+        list.is_worth_keeping(list.copy_time(works))
+    }
+
+    /// Moves the directories of ended jobs into a directory in `parent`, if they are worth it. All have the same name.
+    pub fn keep_spare(&self, works: &[PathBuf], parent: &Path) {
+        let all = &self.directories.spare;
+        let began = Instant::now();
+        let name = works.first().and_then(|work| work.file_name()?.to_str());
+        let open = name
+            .filter(|_| self.is_worth_keeping(works) && shows_writes(parent))
+            .map(job_files::WorkingDirectories::below);
+        let mut list = lock(&all.list);
+        // Without a new measurement, one slow search would count for ever.
+        list.search_time = if open.is_some() { began.elapsed() } else { list.search_time / 2 };
+        drop(list);
+        for work in works {
+            let mut list = lock(&all.list);
+            let Some(lent) = list.lent.get_mut(work) else { continue };
+            let (tree, checkout, size) = (std::mem::take(&mut lent.tree), lent.checkout.clone(), lent.size);
+            let is_wanted = lent.may_be_kept && size.bytes > 0;
+            drop(list);
+            let mut kept = None;
+            if is_wanted && open.as_ref().is_some_and(|open| !open.lead_into(work)) {
+                kept = self
+                    .set_aside(work, tree, checkout, size, parent)
+                    .inspect_err(|error| tracing::debug!(%error, "cannot keep the files of a job for the next"))
+                    .ok();
             }
+            let mut list = lock(&all.list);
+            let lent = list.lent.remove(work);
+            list.last_end_ns =
+                list.last_end_ns.max(lent.as_ref().and_then(|it| it.ended).map_or_else(now_ns, |it| it.1));
+            // An erasure may have come in between.
+            list.idle.extend(kept.take_if(|_| lent.as_ref().is_some_and(|it| it.may_be_kept)));
+            drop(list);
+            all.returned.notify_all();
         }
     }
 
-    fn set_spare_aside(
+    fn set_aside(
         &self,
         work: &Path,
-        of: UnpackedFiles,
-        stat_cache: Option<RemovedOnDrop>,
+        mut tree: JobTree,
+        checkout: Checkout,
+        size: CopySize,
         parent: &Path,
     ) -> io::Result<SpareDirectory> {
-        let root = lock(&self.directories.spare).root.upgrade();
+        let all = &self.directories.spare;
+        let root = lock(&all.list).root.upgrade();
         let root = root.map_or_else(|| SpareRoot::create(parent).map(Arc::new), Ok)?;
-        lock(&self.directories.spare).root = Arc::downgrade(&root);
+        lock(&all.list).root = Arc::downgrade(&root);
         let dir = RemovedOnDrop(root.dir.0.join(format!("{:016x}", rand::random::<u64>())));
         fs::rename(work, &dir.0)?;
-        let mut spare = SpareDirectory { dir, of, _stamps: stat_cache, since: Instant::now(), root };
-        let known = spare.of.stamps.load();
-        let size = |path: &str, entry: &fs::DirEntry| {
-            let stamp = known.stamp(path)?;
-            (spare.of.is_unchanged || Stamp::of(&entry.metadata().ok()?) == *stamp)
-                .then(|| stamp.size.next_multiple_of(BLOCK_BYTES))
-        };
-        spare.of.bytes = spare.prune(|dir| known.has_below(dir), size)?.into_iter().sum();
-        Ok(spare)
+        tree.restore(&dir.0, &root.model, &all.watches)?;
+        Ok(SpareDirectory { tree, dir, checkout, size, since: Instant::now(), root })
     }
 
-    /// Moves a spare directory to `dest`. Returns the stamp of each entry that is right already.
+    /// Moves a spare directory to `dest`. It then has only entries of `files`, with their `times`.
     pub(super) fn take_spare(
         &self,
-        manifest: &Manifest,
-        times: &[SystemTime],
+        (files, times): (&Arc<Manifest>, &[i64]),
         checkout: &Checkout,
         dest: &Path,
-    ) -> Option<Vec<(usize, Stamp)>> {
-        let mut all = lock(&self.directories.spare);
-        let fits = |it: &SpareDirectory| {
-            let last = &it.of.checkout;
-            (&last.user, &last.project, last.owner) == (&checkout.user, &checkout.project, checkout.owner)
-                && it.of.files <= 4 * manifest.files.len()
-        };
-        let of_array = all.idle.iter().rposition(|it| it.of.checkout.submission == checkout.submission && fits(it));
-        let at = of_array.or_else(|| all.idle.iter().rposition(fits)).filter(|_| !manifest.files.is_empty())?;
-        let spare = all.idle.remove(at);
-        drop(all);
-        let known = spare.of.stamps.load();
-        let is_known = |path: &str, id: ContentId| known.stamp(path).is_some_and(|it| known.get(path, it) == Some(id));
-        let mut samples = manifest.files.iter().step_by(manifest.files.len().div_ceil(FILES_MIN));
-        if !samples.any(|it| matches!(it.kind, FileKind::File { content, .. } if is_known(&it.path, content))) {
-            // The job would only wait for the removal of other files.
-            lock(&self.directories.spare).idle.insert(0, spare);
-            return None;
+    ) -> Option<(JobTree, CopySize)> {
+        let SpareDirectory { mut tree, dir, size, root, .. } = self.wait_for_spare(files, checkout)?;
+        let size = if Arc::ptr_eq(&tree.files, files) { size } else { CopySize::of(files) };
+        // Something may have reached the files while they waited.
+        tree.restore(&dir.0, &root.model, &self.directories.spare.watches)
+            .and_then(|()| tree.change_to(&dir.0, Arc::clone(files), times.to_vec()))
+            .and_then(|()| fs::rename(&dir.0, dest))
+            .inspect_err(|error| tracing::debug!(%error, "cannot give the files of a job to the next"))
+            .ok()?;
+        Some((tree, size))
+    }
+
+    /// The directory of a job becomes spare when the end of that job is durable, which is a moment after its slot has
+    /// become free. So this waits for such a directory, but not longer than a copy would take.
+    fn wait_for_spare(&self, files: &Arc<Manifest>, checkout: &Checkout) -> Option<SpareDirectory> {
+        let all = &self.directories.spare;
+        let mut list = lock(&all.list);
+        loop {
+            let fits = |it: &SpareDirectory| it.checkout.is_of_same_work(checkout) && is_alike(&it.tree.files, files);
+            let same = list.idle.iter().rposition(|it| Arc::ptr_eq(&it.tree.files, files) && fits(it));
+            if let Some(at) = same.or_else(|| list.idle.iter().rposition(fits)) {
+                return Some(list.idle.remove(at));
+            }
+            let is_coming = |it: &&LentDirectory| {
+                it.may_be_kept && it.checkout.is_of_same_work(checkout) && list.is_worth_keeping(it.size.time)
+            };
+            let ends = list.lent.values().filter(is_coming).filter_map(|it| Some(it.ended?.0 + it.size.time));
+            let wait = ends.max()?.checked_duration_since(Instant::now())?;
+            list = all.returned.wait_timeout(list, wait).unwrap_or_else(PoisonError::into_inner).0;
         }
-        let check = |path: &str, entry: &fs::DirEntry| {
-            let meta = &entry.metadata().ok()?;
-            let (at, stamp) = (manifest.files.binary_search_by(|it| it.path.as_str().cmp(path)).ok()?, Stamp::of(meta));
-            let FileKind::File { content, executable, .. } = manifest.files[at].kind else { return None };
-            let is_as_new =
-                meta.mode() & 0o7777 == super::mode(executable) && meta.modified().ok()? == *times.get(at)?;
-            (is_as_new && meta.nlink() == 1 && known.get(path, &stamp) == Some(content)).then_some((at, stamp))
-        };
-        let right = spare.prune(|dir| !manifest.below(dir).is_empty(), check).ok()?;
-        fs::rename(&spare.dir.0, dest).ok().map(|()| right)
     }
 
     /// Whether [`Self::limit_spare`] has anything to look at.
     #[must_use]
     pub fn has_spare(&self) -> bool {
-        let all = lock(&self.directories.spare);
-        !all.idle.is_empty() || all.lent.len() > SPARE_MAX
+        let list = lock(&self.directories.spare.list);
+        !list.idle.is_empty() || !list.lent.is_empty()
     }
 
-    /// Removes the spare directories that are old, and the oldest ones beyond `bytes_max`.
+    /// Removes the spare directories that are old, and the oldest ones beyond `bytes_max`. Call it every few seconds.
     pub fn limit_spare(&self, bytes_max: u64) {
-        let mut all = lock(&self.directories.spare);
-        let (mut count, mut bytes) = (all.idle.len(), all.idle.iter().map(|it| it.of.bytes).sum::<u64>());
+        let mut list = lock(&self.directories.spare.list);
+        let (mut count, mut bytes) = (list.idle.len(), list.idle.iter().map(|it| it.size.bytes).sum::<u64>());
         let must_go = |it: &mut SpareDirectory| {
             let goes =
                 bytes > bytes_max || it.since.elapsed() > if count > SPARE_MAX { SURPLUS_KEPT } else { UNUSED_MAX };
             if goes {
-                (count, bytes) = (count - 1, bytes - it.of.bytes);
+                (count, bytes) = (count - 1, bytes - it.size.bytes);
             }
             goes
         };
-        let going: Vec<_> = all.idle.extract_if(.., must_go).collect();
-        all.lent.retain(|work, _| work.parent().is_some_and(Path::exists));
-        drop(all);
-        drop(going);
+        let going: Vec<_> = list.idle.extract_if(.., must_go).collect();
+        let gone: Vec<_> = list.lent.extract_if(.., |work, _| !work.parent().is_some_and(Path::exists)).collect();
+        drop(list);
+        drop((going, gone));
+        self.directories.spare.watches.read_events();
+        self.save_stamps();
+    }
+
+    /// After a restart of the daemon, a job's files would all be read again. Short jobs take that risk.
+    fn save_stamps(&self) {
+        let list = lock(&self.directories.spare.list);
+        let is_due = |it: &LentDirectory| it.saved_stamps.is_none() && it.ended.is_none() && it.size.time >= WORTH_MAX;
+        let due = list.lent.iter().filter(|(_, it)| is_due(it)).map(|(dir, it)| (dir.clone(), it.tree.stamps.clone()));
+        let due: Vec<_> = due.collect();
+        drop(list);
+        for (dir, stamps) in due {
+            // The job may have ended meanwhile.
+            let Ok(real) = fs::canonicalize(&dir) else { continue };
+            if let Err(error) = stamps.save(self, &real) {
+                tracing::debug!(%error, "cannot save the stat cache of a job");
+            }
+            let saved = RemovedOnDrop(cache_path(self, &real));
+            if let Some(lent) = lock(&self.directories.spare.list).lent.get_mut(&dir) {
+                lent.saved_stamps = Some(saved);
+            }
+        }
     }
 
     /// Removes all spare directories. Those of the jobs that run now will not be kept either.
     pub fn remove_spare(&self) {
-        let mut all = lock(&self.directories.spare);
-        all.lent.values_mut().for_each(|it| it.may_be_kept = false);
-        let going = std::mem::take(&mut all.idle);
-        drop(all);
+        let mut list = lock(&self.directories.spare.list);
+        list.lent.values_mut().for_each(|it| it.may_be_kept = false);
+        let going = std::mem::take(&mut list.idle);
+        drop(list);
         drop(going);
     }
 }
 
-impl SpareDirectory {
-    /// Removes all but the directories that are needed, and the regular files for which `check` returns something.
-    fn prune<T: Send>(
-        &self,
-        is_needed: impl Fn(&str) -> bool + Sync,
-        check: impl Fn(&str, &fs::DirEntry) -> Option<T> + Sync,
-    ) -> io::Result<Vec<T>> {
-        let visit = |(dir, prefix): &(PathBuf, String)| {
-            self.root.renew(dir)?;
-            let (mut below, mut kept) = (Vec::new(), Vec::new());
-            for entry in fs::read_dir(dir)? {
-                let entry = entry?;
-                let path = [prefix.as_str(), &path_text(Path::new(&entry.file_name()))].concat();
-                let kind = entry.file_type()?;
-                if kind.is_dir() && is_needed(&path) {
-                    below.push((entry.path(), path + "/"));
-                } else if let Some(found) = check(&path, &entry).filter(|_| kind.is_file()) {
-                    kept.push(found);
-                } else {
-                    job_files::remove_tree(entry.path())?;
-                }
-            }
-            io::Result::Ok((below, kept))
-        };
-        let (mut level, mut all) = (vec![(self.dir.0.clone(), String::new())], Vec::new());
-        let each = if self.of.files < THREADED_FILES { usize::MAX } else { 8 };
-        while !level.is_empty() {
-            in_parallel(&std::mem::take(&mut level), each, visit, |_, visited| {
-                visited.map(|(below, kept)| {
-                    level.extend(below);
-                    all.extend(kept);
-                })
-            })?;
-        }
-        Ok(all)
-    }
+/// Whether a directory with the files `old` is a good start for `new`. Otherwise the job would only wait for the removal
+/// of other files.
+fn is_alike(old: &Manifest, new: &Manifest) -> bool {
+    let mut samples = new.files.iter().step_by(new.files.len().div_ceil(SAMPLES).max(1));
+    old.files.len() <= 4 * new.files.len() && samples.any(|file| old.get(&file.path) == Some(file))
 }
 
 impl SpareRoot {
     fn create(parent: &Path) -> io::Result<Self> {
         let dir = RemovedOnDrop(parent.join(format!("spare-{:016x}", rand::random::<u64>())));
         fs::DirBuilder::new().mode(job_files::OWN).create(&dir.0)?;
-        let model = dir.0.join("model");
-        let model = fs::create_dir(&model).and_then(|()| File::open(&model))?;
-        Ok(Self { dir, attributes: attributes(&model), model: model.metadata()? })
+        Ok(Self { model: DirectoryModel::create(&dir.0.join("model"))?, dir })
     }
-
-    /// Makes `dir` like a new directory. It then belongs to the node, so no user can replace an entry by a link.
-    fn renew(&self, dir: &Path) -> io::Result<()> {
-        let flags = (OFlags::DIRECTORY | OFlags::NOFOLLOW).bits().cast_signed();
-        let dir = File::options().read(true).custom_flags(flags).open(dir)?;
-        let rights = |meta: &fs::Metadata| (meta.uid(), meta.gid(), meta.mode());
-        if rights(&dir.metadata()?) != rights(&self.model) {
-            fchown(&dir, Some(self.model.uid()), Some(self.model.gid()))?;
-            dir.set_permissions(self.model.permissions())?;
-        }
-        dir.set_modified(SystemTime::now())?;
-        if attributes(&dir) == self.attributes { Ok(()) } else { Err(io::Error::other("a job has set attributes")) }
-    }
-}
-
-fn attributes(dir: &File) -> (Option<usize>, Option<u32>) {
-    let flags = rustix::fs::ioctl_getflags(dir).ok().map(|flags| flags.bits() & !LAYOUT_FLAGS);
-    (rustix::fs::flistxattr_query(dir).ok(), flags)
 }
 
 fn shows_writes(dir: &Path) -> bool {

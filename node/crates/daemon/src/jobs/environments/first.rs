@@ -107,7 +107,7 @@ async fn warn_of_differences(run: &LocalAttempt, first: &FirstEnvironment, used:
 pub(crate) async fn compare_python(jobs: &Jobs, run: &LocalAttempt, has_saved: bool) {
     let spec = &run.spec;
     let uses_python = || {
-        let files = || crate::bundle::read_manifest(&run.context.blobs, spec.bundle?.manifest).ok();
+        let files = || crate::bundle::submitted_files(&run.context.blobs, spec);
         spec.command.iter().any(|word| ["python", "torchrun", ".py"].iter().any(|part| word.contains(part)))
             || files().is_some_and(|it| it.files.iter().any(|file| file.path.ends_with(".py")))
     };

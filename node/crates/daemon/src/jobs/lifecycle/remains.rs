@@ -12,7 +12,8 @@ use crate::spawn;
 /// The files that wait for another job may take the room of a node divided by this.
 const SPARE_PART: u64 = 10;
 
-/// The directories of short jobs share one thread and one search for open files. They gather up to this number and time.
+/// The directories of short jobs share one thread and one search for open files. They gather up to this number and time,
+/// or until they are worth passing on.
 const GATHER_MAX: usize = 16;
 const GATHER_FOR: Duration = Duration::from_secs(1);
 
@@ -35,17 +36,19 @@ impl LocalAttempts {
         // The files are needed up to this point: after a crash they would have been collected again.
         let Remains { dirs, removed_at } = &mut self.remains;
         dirs.extend(recorded.into_iter().map(|attempt| layout::attempt_dir(&self.jobs.context.home, attempt)));
+        if dirs.is_empty() {
+            return;
+        }
+        let context = self.jobs.context.clone();
+        let works = Vec::from_iter(dirs.iter().map(|dir| dir.join("work")));
         let may_wait = dirs.len() < GATHER_MAX && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR);
-        if dirs.is_empty() || (may_wait && !self.table.is_empty()) {
+        if may_wait && !self.table.is_empty() && !context.blobs.is_worth_keeping(&works) {
             return;
         }
         *removed_at = Some(Instant::now());
         let dirs = std::mem::take(dirs);
-        let context = self.jobs.context.clone();
         spawn::blocking(move || {
-            // A mount would move with its directory.
-            let movable = Vec::from_iter(dirs.iter().filter(|dir| !dir.join(layout::MOUNTS_DIR).exists()));
-            context.blobs.keep_spare(&movable, "work", &context.home.jobs());
+            context.blobs.keep_spare(&works, &context.home.jobs());
             dirs.iter().for_each(|dir| job_files::remove_or_log(dir));
         });
     }

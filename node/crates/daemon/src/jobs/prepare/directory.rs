@@ -72,9 +72,11 @@ pub(super) fn give_to_user(run: &LocalAttempt) -> Result<(), StartFailure> {
     };
     let give = || {
         std::fs::create_dir_all(layout::artifacts_dir(&run.context.home, run.attempt))?;
-        for name in
-            [work_dir(&run.context.home, run), dir.join("tmp"), layout::artifacts_dir(&run.context.home, run.attempt)]
-        {
+        let work = work_dir(&run.context.home, run);
+        if !run.context.blobs.give_recycled(&work)? {
+            accounts::give(&work, &account)?;
+        }
+        for name in [dir.join("tmp"), layout::artifacts_dir(&run.context.home, run.attempt)] {
             accounts::give(&name, &account)?;
         }
         accounts::give(&checkpoint_dir(&run.context.home, run), &account)?;

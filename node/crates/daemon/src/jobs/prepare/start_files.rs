@@ -57,7 +57,7 @@ pub(super) async fn unpack(
     let mut start = StartFiles { jobs, run, all, beside, modes, shared, linked: Vec::new() };
     if earlier.sources.is_empty() && versions.is_empty() && run.spec.options.writes.is_none() {
         let Some(id) = bundle else { return Ok((start.shared, None)) };
-        start.fill(id).await?;
+        start.fill(id, false).await?;
         return Ok((start.shared, sources_of_bundle(jobs, id).await?));
     }
     start.all = read(jobs, bundle).await?;
@@ -231,12 +231,13 @@ impl StartFiles<'_> {
         placing
     }
 
-    async fn fill(&self, files: ContentId) -> Result<(), StartFailure> {
+    async fn fill(&self, files: ContentId, has_mounts: bool) -> Result<(), StartFailure> {
         let Self { jobs, run, .. } = *self;
         let work = work_dir(&jobs.context.home, run);
         // A job without a bundle has an empty directory already.
         let _ = std::fs::remove_dir(&work);
-        run.fetching("its directory", unpack_bundle(jobs, run, files, &work, self.linked.clone())).await
+        let checkout = blobs::Checkout { inputs: self.linked.clone(), has_mounts, ..checkout(run) };
+        run.fetching("its directory", unpack_bundle(jobs, run, files, &work, checkout)).await
     }
 
     /// Unpacks all that the job does not share with the store.
@@ -252,7 +253,8 @@ impl StartFiles<'_> {
             };
             *side = merged(&placed(side, &path, &Manifest::default()), &moved(&own, &path, |_| false));
         }
-        self.fill(self.store(&remember(&start_files_path(home, self.run.attempt), &self.all)?)?).await?;
+        let files = self.store(&remember(&start_files_path(home, self.run.attempt), &self.all)?)?;
+        self.fill(files, !shared.mounts.is_empty()).await?;
         for (path, mode) in self.modes.iter().rev() {
             // Only the manifest shows that no link is on the way.
             if self.all.get(path).map_or(!self.all.below(path).is_empty(), |it| !matches!(it.kind, FileKind::Link(_))) {
@@ -272,7 +274,8 @@ impl StartFiles<'_> {
         let (id, aside) = (self.store(&remember(&dir.join(BESIDE_FILE), &self.beside)?)?, dir.join(".fnode-unpacked"));
         let linked =
             self.linked.iter().filter_map(|(path, linked)| Some((beside(path)?.to_owned(), linked.clone()))).collect();
-        unpack_bundle(self.jobs, self.run, id, &aside, linked).await?;
+        let checkout = blobs::Checkout { inputs: linked, ..checkout(self.run) };
+        unpack_bundle(self.jobs, self.run, id, &aside, checkout).await?;
         let lift = |entry: std::fs::DirEntry| std::fs::rename(entry.path(), dir.join(entry.file_name()));
         aside.read_dir().and_then(|mut all| all.try_for_each(|entry| lift(entry?))).map_err(|error| system(&error))
     }
@@ -312,6 +315,8 @@ fn checkout(run: &LocalAttempt) -> blobs::Checkout {
         submission,
         owner,
         inputs: Vec::new(),
+        has_mounts: false,
+        recent_edits: api::submit::Choices::of(&run.spec.env).recent_edits,
     }
 }
 
@@ -321,14 +326,9 @@ async fn unpack_bundle(
     run: &LocalAttempt,
     id: proto::ContentId,
     work: &Path,
-    inputs: Vec<(String, PathBuf)>,
+    checkout: blobs::Checkout,
 ) -> Result<(), StartFailure> {
-    match run
-        .context
-        .blob_link
-        .unpack_dated(id, &run.providers, work, Some(blobs::Checkout { inputs, ..checkout(run) }))
-        .await
-    {
+    match run.context.blob_link.unpack_dated(id, &run.providers, work, Some(checkout)).await {
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),

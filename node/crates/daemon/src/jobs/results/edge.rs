@@ -105,8 +105,9 @@ pub(crate) fn modes(run: &LocalAttempt) -> Result<BTreeMap<String, u32>, PackErr
         return Ok(modes);
     }
     // Storing the outputs reports a directory that cannot be opened.
-    let Ok(dir) = JobDirectory::open(&work_dir(&run.context.home, run)) else { return Ok(BTreeMap::new()) };
-    let modes = blobs::modes_of_job(&dir)?;
+    let work = work_dir(&run.context.home, run);
+    let Ok(dir) = JobDirectory::open(&work) else { return Ok(BTreeMap::new()) };
+    let modes = blobs::modes_of_job(&dir, &run.context.blobs.touched_paths(&work))?;
     let file = job_files::open(&note, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL, 0o600);
     if let Err(error) = file.and_then(|mut file| file.write_all(proto::version::to_text(&modes).as_bytes())) {
         tracing::debug!(attempt = %run.attempt, %error, "cannot note the permissions of the outputs");

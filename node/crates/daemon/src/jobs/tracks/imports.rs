@@ -4,7 +4,6 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use proto::job::Ending;
 use proto::workspace::WorkspaceOrigin;
 use proto::{AttemptId, JobRole};
 
-use crate::bundle::read_manifest;
+use crate::bundle::submitted_files;
 use crate::context::unix_ms;
 use crate::jobs::attempt::layout::{
     artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, start_files, track_path, work_dir,
@@ -60,8 +59,8 @@ fn has_logs(run: &Run) -> bool {
 
 /// Watches the submitted logs of an attempt that is about to start. Blocks.
 pub(crate) fn before_start(run: &LocalAttempt) {
-    if let Some(bundle) = run.spec.bundle.filter(|it| it.files <= WATCHED_BUNDLE_MAX && has_logs(run))
-        && let Ok(submitted) = read_manifest(&run.context.blobs, bundle.manifest)
+    if run.spec.bundle.is_some_and(|it| it.files <= WATCHED_BUNDLE_MAX && has_logs(run))
+        && let Some(submitted) = submitted_files(&run.context.blobs, &run.spec)
     {
         lock(&run.state.imports).importer.watch_submitted(&work_dir(&run.context.home, run), &submitted);
     }
@@ -136,9 +135,9 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
         roots.push((CHECKPOINT_TITLE, aside.unwrap_or_else(|| checkpoint_dir(home, run))));
     }
     let known_unix_ms = if imports.known_unix_ms <= started_unix_ms { imports.known_unix_ms } else { 0 };
-    let bundle = LazyCell::new(|| read_manifest(&run.context.blobs, run.spec.bundle?.manifest).ok().map(Rc::new));
+    let bundle = LazyCell::new(|| submitted_files(&run.context.blobs, &run.spec));
     let is_submitted = |path: &str| bundle.iter().any(|bundle| bundle.get(path).is_some());
-    let with_inputs = LazyCell::new(|| start_files(home, run.attempt).map(Rc::new));
+    let with_inputs = LazyCell::new(|| start_files(home, run.attempt).map(Arc::new));
     let found = || with_inputs.as_ref().or_else(|| bundle.as_ref()).cloned();
     let has_grown = |path: &str| {
         let size = || match found()?.get(path)?.kind {
@@ -156,6 +155,7 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
     let continues = || attempt_dir(home, run.attempt).join(CARRIED_FILE).exists();
     let is_restored = |path: &str| (proto::version::is_within(path, saves) || continues()) && !is_submitted(path);
+    let touched = LazyCell::new(|| run.context.blobs.touched_paths(&roots[0].1));
     let places = LogPlaces {
         track: &track_path(home, run.attempt),
         track_mode: LOG_MODE,
@@ -165,6 +165,7 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
         since_unix_ms: known_unix_ms
             .saturating_sub(FILE_CLOCK_LAG_MS)
             .max(started_unix_ms.saturating_sub(START_DELAY_MAX_MS)),
+        has_changes: &|dir| touched.leads_into(&proto::blob::path_text(dir)),
         is_given: &is_given,
         is_restored: &is_restored,
         start_files: &found,
