@@ -64,6 +64,28 @@ pub(crate) struct Merge {
     pub(crate) conflicts: Vec<String>,
 }
 
+/// What a declared path has lost.
+#[derive(Default)]
+struct RetiredFiles {
+    /// Results of earlier jobs, which still have them.
+    removed: Vec<String>,
+    has_moved: bool,
+}
+
+impl RetiredFiles {
+    fn report(&self, path: &str, tag: &str) {
+        if let Some(first) = self.removed.iter().min() {
+            let others = self.removed.len() - 1;
+            let more = if others > 0 { format!(" and {others} more") } else { String::new() };
+            let line = format!("fnode: removed {first}{more}, because the job replaces {path} whole");
+            say(&clean(&format!("{line}; fnode job get brings the results of an earlier job back"), &[]));
+        }
+        if self.has_moved {
+            say(&format!("fnode: the earlier files of {path} are now in {REPLACED}/{tag}"));
+        }
+    }
+}
+
 fn kind_of(file: &OutputFile) -> FileKind {
     match file.kind {
         OutputKind::File => {
@@ -129,30 +151,32 @@ impl Merge {
         Self { is_requested: false, ..self }
     }
 
-    /// Removes the earlier results at a declared path, and moves other old files into [`REPLACED`]. Returns whether it
-    /// has moved any.
-    fn retire(&mut self, path: &str, made: &Manifest) -> io::Result<bool> {
+    /// Removes the earlier results at a declared path, and moves other old files into [`REPLACED`].
+    fn retire(&mut self, path: &str, made: &Manifest, retired: &mut RetiredFiles) -> io::Result<()> {
         let (place, new) = (self.place(path), made.get(path).map(|file| &file.kind));
         if self.obstacle(path).is_some() || is_in_repository(path) {
-            return Ok(false);
+            return Ok(());
         }
         if is_directory(&place) {
-            let mut has_moved = false;
             for entry in fs::read_dir(&place)?.collect::<io::Result<Vec<_>>>()? {
-                has_moved |= self.retire(&format!("{path}/{}", path_text(Path::new(&entry.file_name()))), made)?;
+                self.retire(&format!("{path}/{}", path_text(Path::new(&entry.file_name()))), made, retired)?;
             }
             // It stays unless it is empty now.
             let _ = fs::remove_dir(place);
-            return Ok(has_moved);
+            return Ok(());
         }
         let local = self.local(path, new);
         if local.is_outdated_result() {
-            return if new.is_some() { Ok(false) } else { fs::remove_file(place).map(|()| false) };
+            if new.is_none() {
+                fs::remove_file(place)?;
+                retired.removed.push(path.to_owned());
+            }
+            return Ok(());
         }
         let is_old = matches!(local, LocalEntry::Present { is_older_than_job: true, .. })
             || (place.is_symlink() && made.below(path).is_empty());
         if !is_old || local.equals(new) {
-            return Ok(false);
+            return Ok(());
         }
         let kept = self.free_name(&format!("{REPLACED}/{}/{path}", self.tag), &FileKind::EmptyDirectory);
         self.mover.keep(&place, &make_room(&self.root, &kept)?)?;
@@ -161,7 +185,8 @@ impl Merge {
             let _ = File::create_new(self.place(REPLACED).join(name))
                 .and_then(|mut file| io::Write::write_all(&mut file, b"*\n"));
         }
-        Ok(true)
+        retired.has_moved = true;
+        Ok(())
     }
 
     /// `sent` may be the bundle of the job, which then is not requested.
@@ -304,11 +329,11 @@ impl Merge {
                 detours.add_superseded(self, path);
                 continue;
             }
-            match self.retire(path, &made) {
-                Ok(true) => say(&format!("fnode: the earlier files of {path} are now in {REPLACED}/{}", self.tag)),
-                Ok(false) => {}
-                Err(error) => aside.failures.add_unwritable(path, &error),
+            let mut retired = RetiredFiles::default();
+            if let Err(error) = self.retire(path, &made, &mut retired) {
+                aside.failures.add_unwritable(path, &error);
             }
+            retired.report(path, &self.tag);
         }
         self.now = SystemTime::now();
         for ManifestFile { path, kind } in made.files.iter().filter(|file| !is_own(&file.path)) {
