@@ -38,7 +38,19 @@ pub(crate) async fn exec(mut client: Client, args: ExecArgs) -> Result<Exit, Cli
     let relay = Relay::new(args.tty || (!args.no_tty && relay::has_terminal()));
     let (command, terminal) = (args.command, relay.terminal());
     let request = SessionRequest { command, terminal, debug: args.debug, rank: args.rank, ..SessionRequest::default() };
-    run(&mut client, &id, &request, relay).await
+    let exit = run(&mut client, &id, &request, relay).await?;
+    if args.debug && matches!(exit, Exit::Job(1..)) && may_be_traced(&mut client, &id).await? {
+        say(
+            "fnode: --cache traces this job, so no debugger can attach to it; use py-spy with --nonblocking, or submit the job with --no-trace",
+        );
+    }
+    Ok(exit)
+}
+
+async fn may_be_traced(client: &mut Client, id: &str) -> Result<bool, CliError> {
+    let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
+    let has = |option: &str| job.options.iter().any(|word| word == option);
+    Ok(has("--cache") && !has("--no-trace"))
 }
 
 /// Runs a session that ends with its connection.
