@@ -50,7 +50,7 @@ class CommandCase(unittest.TestCase):
         self.ada, self.bob = self.person("ada", "a"), self.person("bob", "b")
 
     def person(self, name, node, config=""):
-        packages = self.lab.disk(node) / "packages"
+        packages = self.lab.disk(node) / "home/packages"
         self.lab.start(node, "--cpus", "2", config=f'{config}\ncontainers = "off"\n[env]\nPYTHONPATH = "{packages}"\n')
         self.lab.meet()
         person = self.lab.colleague(name, node)

@@ -177,7 +177,7 @@ class Jobs(CommandCase):
     def test_packages_of_the_nodes_and_values_of_secrets_count(self):
         first = self.done(self.ada, "--node=a")["id"]
         self.assertEqual(self.done(self.bob, "--node=b")["reused_from"], first)
-        (self.lab.disk("b") / "packages/tiny-2.0.dist-info").mkdir(parents=True)
+        (self.lab.disk("b") / "home/packages/tiny-2.0.dist-info").mkdir(parents=True)
         self.runs_because("other packages", self.bob, "--node=b")
         self.assertEqual(self.done(self.bob, "--node=a")["reused_from"], first)
         (self.lab.disk("a") / "home/.local/lib/python3/site-packages/own-1.dist-info").mkdir(parents=True)

@@ -1,4 +1,4 @@
-"""Generated programs with changes to their files. Each hit must equal the run by hand."""
+"""Generated programs with changes to their files, and to what is around them. Each hit must equal the run by hand."""
 
 import os
 import random
@@ -11,6 +11,7 @@ from traced_case import TracedCase, tree  # isort: skip
 import programs
 import tiers
 from lab import until
+from surroundings import ColleaguesCase, write
 
 FILES = {"a": "one", "b": "one", "d/a": "one", "l": ">a", "notes": "one"}
 # A step, and a change that alters what it does. The first word is the only kind of observation that shows this change.
@@ -69,6 +70,66 @@ class Generated(TracedCase):
                 for _ in range(6):
                     change = programs.random_change(rng, rng.choice([paths, programs.PATHS]))
                     hits += self.compare(self.project(dict([change]), root), *command).is_hit
+        self.assertGreater(hits, count, "too few changes were hits, so little was compared")
+
+
+class Surroundings(ColleaguesCase):
+    def inputs(self):
+        """By name: a line that prints an input, and a function that gives this input of a person a value."""
+        shared = self.lab.shared
+        for data in ("one", "two"):
+            write(shared / data / "rows", data)
+
+        def in_home(path):
+            return f"cat ~/{path}", lambda who, value: write(who.home / path, value)
+
+        def in_scratch(name, spelling):
+            return f"cat {shared}/scratch/{spelling}/{name}", lambda who, value: write(who.scratch / name, value)
+
+        return {
+            "cache": in_home(".cache/chat/model"),
+            "share": in_home(".local/share/chat/model"),
+            "torch": in_home(".cache/torch/hub/checkpoints/model"),
+            "commit": in_home(".cache/huggingface/hub/models--a--b/refs/main"),
+            "rows": in_home(".cache/huggingface/datasets/generator/rows.arrow"),
+            "name": in_scratch("named", "$USER"),
+            "hidden name": in_scratch("hidden", "$(printenv US''ER)"),
+            "ada's path": (f"cat {shared}/scratch/ada/open", lambda who, value: write(who.scratch / "open", value)),
+            "variable": ("cat $DATA_ROOT/rows", lambda who, value: who.set_data_root(value)),
+            "package": ("python3 -c 'import lablib; print(lablib.VALUE)'", lambda who, value: who.install(value)),
+            "edited package": ("python3 -c 'import small; print(small.VALUE)'", lambda who, value: who.edit_package(value)),
+            "program": ("tool", lambda who, value: who.put_program(value)),
+        }
+
+    def test_each_input_is_shared_while_it_is_equal_and_noticed_when_it_differs(self):
+        for name, (line, change) in self.inputs().items():
+            with self.subTest(name):
+                change(self.ada, "one"), change(self.boris, "one")
+                self.assertFalse(self.compare(self.ada, line).is_hit)
+                self.assertEqual(self.compare(self.boris, line).is_hit, name != "name")
+                changed = self.ada if name == "ada's path" else self.boris
+                change(changed, "two")
+                self.assertEqual(self.compare(self.boris, line).stdout.strip(), "two")
+                change(changed, "one")
+
+    def test_random_programs_of_two_people(self):
+        first = int(os.environ.get("FNODE_TEST_SEED", 1))
+        count = int(os.environ.get("FNODE_TEST_PROGRAMS", 20 if tiers.IS_THOROUGH else 2))
+        inputs, people, hits = self.inputs(), [self.ada, self.boris], 0
+        outputs = ["/dev/null", "~/.cache/chat/result", f"{self.lab.shared}/scratch/$(printenv US''ER)/result"]
+        for seed in range(first, first + count):
+            rng = random.Random(seed)
+            used = rng.sample(list(inputs), 3)
+            script = f"# {seed}\nmkdir -p ~/.cache/chat; ({'; '.join(inputs[name][0] for name in used)}) | tee {rng.choice(outputs)}"
+            with self.subTest(seed=seed, script=script):
+                for who in people:
+                    for name in used:
+                        inputs[name][1](who, "one")
+                    self.compare(who, script)
+                for _ in range(8):
+                    name = rng.choice(rng.choice([used, list(inputs)]))
+                    inputs[name][1](rng.choice(people), rng.choice(["one", "two"]))
+                    hits += self.compare(rng.choice(people), script).is_hit
         self.assertGreater(hits, count, "too few changes were hits, so little was compared")
 
 

@@ -15,6 +15,7 @@ from traced_case import TracedCase  # isort: skip
 
 import tiers
 from lab import until
+from surroundings import ColleaguesCase, write
 
 TRAIN = """import foundations, importlib.metadata, os, pathlib, time, model
 foundations.log_metric("loss", 1)
@@ -64,6 +65,28 @@ class Files(TracedCase):
         self.run_in(root, "sh", "main.sh")
         self.misses("logs/version_0 .*has this result already\n", root, "sh", "main.sh")
         self.assertEqual(len(os.listdir(root / "logs")), 2)
+
+    def test_a_repeat_beside_a_dated_result_is_a_hit_unless_that_was_edited(self):
+        root = self.project({"main.sh": "run=out/$(date +%F/%H-%M-%S); mkdir -p $run; echo trained >>$run/log"})
+        self.run_in(root, "sh", "main.sh")
+        self.hits(root, "sh", "main.sh")
+        (log,) = root.glob("out/*/*/log")
+        log.write_text("my notes")
+        self.misses("log differs", root, "sh", "main.sh")
+
+    def test_an_earlier_result_that_a_declared_path_loses_is_named(self):
+        root = self.project({"main.sh": "mkdir -p out; echo >out/$1"})
+        self.run_in(root, "sh", "main.sh", "first")
+        done = self.run_in(root, "sh", "main.sh", "second", options=["--writes=out"])
+        self.assertIn("removed out/first, because the job replaces out whole", done.stderr)
+
+    def test_a_miss_names_a_missing_variable_and_a_failed_job(self):
+        root = self.project({"main.sh": "cat rows"})
+        self.run_in(root, "sh", "main.sh", code=1)
+        (root / "rows").write_text("one")
+        self.misses("has not succeeded", root, "sh", "main.sh", WANDB_MODE=None)
+        self.run_in(root, "cat", "rows", WANDB_MODE="offline")
+        self.misses("in the variable WANDB_MODE", root, "cat", "rows", WANDB_MODE=None)
 
     def test_a_file_that_was_overwritten_with_equal_bytes_comes_back(self):
         command = ["sh", "-c", "echo one >model; echo one >new; mv new other"]
@@ -175,13 +198,44 @@ class Outside(TracedCase):
             self.lab.run("a", "wait", job)
             self.assertEqual(self.run_in(root, *command).is_hit, is_hit)
 
-    def test_caches_in_the_home_cost_no_hit_and_other_files_count(self):
+    def test_the_cache_of_an_installer_costs_no_hit_and_other_files_in_the_home_count(self):
         root = self.project({"a": "one"})
-        cached = ["sh", "-c", "mkdir -p ~/.cache; [ -e ~/.cache/a ] || echo >~/.cache/a; cat ~/.settings || true"]
+        cached = ["sh", "-c", "mkdir -p ~/.cache/pip; [ -e ~/.cache/pip/a ] || echo >~/.cache/pip/a; cat ~/.cache/mine || true"]
         self.run_in(root, *cached)
         self.hits(root, *cached)
-        self.lab.run("a", "run", "--", "sh", "-c", "echo one >~/.settings", cwd=root)
-        self.misses(".settings differs", root, *cached)
+        self.lab.run("a", "run", "--", "sh", "-c", "echo one >~/.cache/mine", cwd=root)
+        self.misses(".cache/mine differs", root, *cached)
+
+    def test_a_result_that_another_job_has_replaced_is_made_again(self):
+        root = self.project({"a": "one"})
+        for folder in ("~/.cache/chat", "/tmp", f"/tmp/{self.data.name}"):
+            train = ["sh", "-c", f"mkdir -p {folder}; echo $0 >{folder}/{self.data.name}.pt"]
+            self.assertEqual([self.run_in(root, *train, size).is_hit for size in "SLSS"], [False, False, False, True], folder)
+
+    def test_a_result_that_was_moved_into_tmp_is_no_scratch_file(self):
+        root = self.project({"a": "one"})
+        train = ["sh", "-c", f"new=$(mktemp -p /tmp); echo $0 >$new; mv $new /tmp/moved-{self.data.name}"]
+        self.assertEqual([self.run_in(root, *train, size).is_hit for size in "SLS"], [False] * 3)
+
+    def test_a_miss_names_the_job_that_has_made_a_result_outside(self):
+        command = ["sh", "-c", 'test -e "$0/model" || echo >"$0/model"', self.data]
+        self.run_in(root := self.project({"a": "one"}), *command)
+        self.misses("model differs .*has this result already", root, *command)
+
+    def test_the_time_of_a_directory_counts_if_the_job_compares_it(self):
+        root = self.project({"a": "one"})
+        for name in "ab":
+            (self.data / name).mkdir()
+        for script, is_hit in (('ls -t "$0"', False), ('[ "$0/a" -nt "$0/b" ]; echo $?', False), ('test -d "$0/a"', True)):
+            os.utime(self.data / "a", (1, 1))
+            self.run_in(root, "sh", "-c", script, self.data)
+            self.hits(root, "sh", "-c", script, self.data)
+            os.utime(self.data / "a")
+            self.assertEqual(self.run_in(root, "sh", "-c", script, self.data).is_hit, is_hit, script)
+
+    def test_a_job_with_data_reuses_none_that_has_not_watched_it(self):
+        self.run_in(root := self.project({"a": "one"}), "ls", "/usr/share")
+        self.misses("the paths of --data", root, "ls", "/usr/share", options=["--data=/usr/share"])
 
     def test_a_hit_names_the_network_but_not_the_job_itself(self):
         root = self.project({"a": "one"})
@@ -209,6 +263,32 @@ class Outside(TracedCase):
         self.misses("no complete trace", root, *mount, self.data)
         self.run_in(root, "true")
         self.misses("because it has --no-trace", self.project({"a": "two"}, root), "true", options=["--no-trace"])
+
+
+@tiers.slow
+class Colleagues(ColleaguesCase):
+    @tiers.gate
+    def test_rows_that_a_library_has_kept_do_not_reach_a_colleague(self):
+        script = "cd ~; kept=.cache/huggingface/datasets; mkdir -p $kept; test -e $kept/rows || cp $OLDPWD/corpus $kept/rows; cat $kept/rows"
+        self.ada.run(script, files={"corpus": "old"})
+        self.assertEqual(self.compare(self.ada, script, files={"corpus": "new"}).stdout, "old")
+        self.assertEqual(self.compare(self.boris, script, files={"corpus": "new"}).stdout, "new")
+        shutil.rmtree(self.ada.home / ".cache/huggingface/datasets")
+        self.assertTrue(self.ada.run(script, "--cache", files={"corpus": "new"}).is_hit, "that job has read the corpus")
+
+    def test_the_newest_file_in_a_home_counts_although_all_contents_stay(self):
+        for name in "ab":
+            os.utime(write(self.ada.home / "saves" / name, name), (ord(name),) * 2)
+        script = "cd ~/saves; cat $(ls -t | head -n 1)"
+        self.compare(self.ada, script)
+        self.hits(self.ada, script)
+        os.utime(self.ada.home / "saves/a")
+        self.misses("saves/a differs", self.ada, script)
+
+    def test_the_name_counts_if_the_code_names_it_or_an_output_has_it(self):
+        for script in ("echo $USER", "echo >$(printenv US''ER).txt"):
+            self.compare(self.ada, script)
+            self.misses("the variable USER of its node or account", self.boris, script)
 
 
 @tiers.slow
@@ -264,7 +344,19 @@ class Processes(TracedCase):
             self.lab.run("a", "stop", job) if is_stopped else os.kill(pid, signal.SIGUSR1)
             self.lab.call("a", "wait", job)
             self.assertIn("one\n", self.lab.run("a", "logs", job))
-        self.hits(self.project({"b": "one"}, root), "sh", "-c", script)
+        forecast = self.lab.run("a", "run", "--dry-run", *self.options, "--", "sh", "-c", script, cwd=root)
+        self.assertIn("has got SIGUSR1 from outside", forecast)
+
+    def test_a_signal_between_the_processes_of_a_job_costs_no_hit(self):
+        command = ["sh", "-c", "trap 'echo saved' TERM; sh -c 'kill $PPID'"]
+        self.run_in(root := self.project({"a": "one"}), *command)
+        self.assertEqual(self.hits(root, *command).stdout, "saved\n")
+
+    def test_a_debugger_that_fails_is_told_the_way(self):
+        job = self.lab.json("a", "submit", *self.options, "--no-bundle", "--", "sh", "-c", "echo runs; sleep 1000")["id"]
+        self.addCleanup(self.lab.run, "a", "stop", job)
+        until(lambda: "runs" in self.lab.run("a", "logs", job))
+        self.assertIn("py-spy with --nonblocking", self.lab.refused("a", "exec", "--debug", job, "--", "false"))
 
 
 @tiers.slow

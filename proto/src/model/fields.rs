@@ -38,7 +38,7 @@ pub(crate) const REUSE_NOTE: FieldTag<([u8; 4], bool, Option<crate::JobId>, Stri
 /// See [`crate::reuse::origin`].
 pub(crate) const REUSED: FieldTag<(crate::JobId, u64)> = FieldTag(32, PhantomData);
 
-/// An attempt, and a hash of the packages in each Python environment that it had.
+/// An attempt, a hash of the packages in each Python environment that it had, and hashes of the variables of its node.
 pub const INSTALLED: FieldTag<(crate::AttemptId, BTreeMap<String, String>)> = FieldTag(33, PhantomData);
 
 /// Why no job may reuse this one. It continues a sentence about the job.

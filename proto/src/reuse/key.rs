@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::trace::TraceSummary;
+use super::variables::{self, CIRCUMSTANCES, named_in};
 use crate::blob::FileKind;
 use crate::codec::encode_body;
 use crate::event::Event;
@@ -18,18 +19,6 @@ use crate::{ContentId, GroupSpec, JobId, JobRole, ManifestFile, Member};
 pub const DIFF_FILE: &str = ".fnode.diff";
 /// The variable that turns the cache off, or lets it check its results.
 pub const CACHE_MODE: &str = "FNODE_CACHE";
-/// Variables of the node that differ between jobs which are otherwise equal. They count if the code names them.
-#[rustfmt::skip]
-pub const CIRCUMSTANCES: [&str; 12] = [
-    "FNODE_STEP", "FNODE_TRIAL", "FNODE_ARRAY_INDEX", "SLURM_ARRAY_TASK_ID", "FNODE_SCHEDULE", "FNODE_SCHEDULE_TICK",
-    "FNODE_USER", "FOUNDATIONS_USER", "FNODE_PROJECT", "FOUNDATIONS_PROJECT_NAME", "FNODE_JOB_CPUS", "FNODE_NODE",
-];
-/// Settings of trackers, allocators and diagnostics, which differ between colleagues. They count if the code names them.
-const PERSONAL: &str = "WANDB_ENTITY WANDB_PROJECT WANDB_USERNAME WANDB_USER_EMAIL WANDB_BASE_URL WANDB_NOTES \
-    WANDB_RUN_GROUP WANDB_SILENT WANDB_QUIET WANDB_ERROR_REPORTING PYTORCH_ALLOC_CONF PYTORCH_CUDA_ALLOC_CONF \
-    XLA_PYTHON_CLIENT_PREALLOCATE XLA_PYTHON_CLIENT_MEM_FRACTION TF_FORCE_GPU_ALLOW_GROWTH TF_CPP_MIN_LOG_LEVEL \
-    NCCL_DEBUG NCCL_DEBUG_SUBSYS CUDA_LAUNCH_BLOCKING TORCH_SHOW_CPP_STACKTRACES HYDRA_FULL_ERROR DO_NOT_TRACK \
-    DVC_NO_ANALYTICS HF_HUB_DISABLE_TELEMETRY";
 /// Files with these endings, or without one, are source files.
 const SOURCE_ENDINGS: &str = "py ipynb sh bash zsh sbatch slurm r jl m pl rb lua js ts c cc cpp cu h rs go java scala mk \
     smk nf yaml yml toml cfg ini env";
@@ -43,6 +32,7 @@ const IGNORED_OPTIONS: [&str; 11] = [
 ];
 /// Parts beyond this number share one hash.
 const PARTS_MAX: usize = 100;
+const BEYOND_LIMIT: &str = "one of its more than 100 variables, secrets and inputs";
 
 /// The hash of each part, by its name for people.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +55,7 @@ impl JobKey {
         let mut options = spec.options.texts();
         options.retain(|name, _| !IGNORED_OPTIONS.contains(&name.as_str()));
         key.add("the options", &(options, spec.capture, spec.keep_outputs));
+        required.data.iter().for_each(|path| key.add("the paths of --data", path));
         spec.image.iter().for_each(|image| key.add("the image", &image.text()));
         for it in crate::version::inputs(spec) {
             key.add(&format!("the {} {}", it.kind, it.name), &(it.path, it.manifest, it.pattern));
@@ -92,17 +83,6 @@ impl JobKey {
         key
     }
 
-    /// The variables that count only if the code names them.
-    fn optional() -> impl Iterator<Item = &'static str> {
-        CIRCUMSTANCES.into_iter().chain(PERSONAL.split(' '))
-    }
-
-    /// The optional variables that a text names.
-    pub fn named_in(text: &str) -> impl Iterator<Item = &'static str> {
-        let ends_word = |rest: &str| !rest.starts_with(|c: char| c == '_' || c.is_ascii_alphanumeric());
-        Self::optional().filter(move |name| text.contains(name) && text.split(name).skip(1).any(ends_word))
-    }
-
     /// The optional variables that a job may read whatever its files say.
     #[must_use]
     pub fn named_by(spec: &GroupSpec) -> BTreeSet<&'static str> {
@@ -110,15 +90,14 @@ impl JobKey {
         // The code in an image or in a pickled function cannot be searched.
         let is_hidden = spec.image.is_some() || spec.env.contains_key("FOUNDATIONS_CALL_FORMAT");
         let suspected = ["FNODE_STEP", "FNODE_SCHEDULE_TICK"].into_iter().filter(|_| is_hidden);
-        texts.flat_map(|text| Self::named_in(text)).chain(suspected).collect()
+        texts.flat_map(|text| named_in(text)).chain(suspected).collect()
     }
 
-    /// The key without the optional variables that do not count.
+    /// The key without the variables that do not count, for code that names those for which `is_named` holds.
     #[must_use]
-    pub fn counting(&self, counts: impl Fn(&str) -> bool) -> Self {
-        let is_optional = |name: &str| Self::optional().any(|it| it == name);
+    pub fn counting(&self, is_named: impl Fn(&str) -> bool) -> Self {
         let mut key = self.clone();
-        key.0.retain(|part, _| part.strip_prefix(VARIABLE).is_none_or(|name| !is_optional(name) || counts(name)));
+        key.0.retain(|part, _| part.strip_prefix(VARIABLE).is_none_or(|name| variables::counts(name, &is_named)));
         key
     }
 
@@ -143,7 +122,7 @@ impl JobKey {
 
     /// Adds a part, or a further value to a part.
     pub fn add(&mut self, name: &str, value: &impl Serialize) {
-        let part = if self.0.len() < PARTS_MAX { format!("{name:.100}") } else { "further inputs".to_owned() };
+        let part = if self.0.len() < PARTS_MAX { format!("{name:.100}") } else { BEYOND_LIMIT.to_owned() };
         let hash = self.0.entry(part).or_default();
         let new = ContentId::of(&encode_body(&(*hash, name, value)));
         hash.copy_from_slice(&new.0[..16]);
@@ -165,14 +144,11 @@ impl JobKey {
         ContentId::of(&encode_body(&self.0)).short()
     }
 
-    /// The names of the parts that differ. Those that only `other` has may be private, and are not named.
+    /// The names of the parts that differ. Show them only to a user who may read both jobs.
     #[must_use]
     pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
         let names = self.0.keys().chain(other.0.keys());
-        names
-            .filter(|name| self.0.get(*name) != other.0.get(*name))
-            .map(|name| if self.0.contains_key(name) { name.as_str() } else { "further inputs" })
-            .collect()
+        names.filter(|name| self.0.get(*name) != other.0.get(*name)).map(String::as_str).collect()
     }
 }
 

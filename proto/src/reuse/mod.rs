@@ -2,17 +2,22 @@
 //! `observation.rs` which files. This file has what the records say about it, and decides which of several equal jobs
 //! runs. See `docs/design/reuse.md`.
 
+pub mod dated;
+mod exempt;
 mod key;
 pub mod make;
 pub mod observation;
+pub mod outside;
+pub mod owner;
 pub mod records;
 #[cfg(test)]
 mod tests;
 pub mod trace;
 pub mod untraced;
+pub mod variables;
 pub mod zones;
 
-pub use key::{CACHE_MODE, CIRCUMSTANCES, DIFF_FILE, JobKey, is_source, obstacle};
+pub use key::{CACHE_MODE, DIFF_FILE, JobKey, is_source, obstacle};
 pub use untraced::leaving_link;
 
 use crate::event::{AttemptFinished, Event, LogRef};

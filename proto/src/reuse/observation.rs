@@ -30,6 +30,8 @@ pub enum Aspect {
     Names(Vec<String>),
     /// The path itself, and all files below it whose names match this glob.
     Below(String),
+    /// It is absent, or has the [`result_hash`] of what the job has made there.
+    OwnResult(ContentId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -93,6 +95,10 @@ pub fn matches_glob(glob: &str, name: &str) -> bool {
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = name.strip_prefix(first).and_then(|name| name.strip_suffix(last));
     inner.and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+pub(super) fn result_hash(kind: &FileKind) -> ContentId {
+    ContentId::of(&encode_body(kind))
 }
 
 pub(super) fn file_name(path: &str) -> &str {
@@ -223,6 +229,11 @@ impl<'a> Answering<'a> {
             }
             (Aspect::Overwritten, Answer::File { is_executable: false, .. })
             | (Aspect::Directory, Answer::Directory) => Answer::Absent,
+            (Aspect::OwnResult(made), _)
+                if files.manifest.get(path).is_some_and(|it| result_hash(&it.kind) == *made) =>
+            {
+                Answer::Absent
+            }
             (Aspect::Names(globs), Answer::Absent | Answer::Directory) => {
                 let entry = |(rest, file): (&'a str, &'a ManifestFile)| match rest.split_once('/') {
                     Some((name, _)) => (name, Answer::Directory),

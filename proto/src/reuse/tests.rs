@@ -34,13 +34,24 @@ fn the_user_counts_only_if_the_code_names_the_variable() {
 }
 
 #[test]
+fn tokens_never_count_and_threads_only_if_the_code_names_them() {
+    let key = |value: &str| {
+        let variables = ["HF_TOKEN", "MKL_NUM_THREADS"].map(|name| (name.to_owned(), value.to_owned()));
+        JobKey::new(&GroupSpec { env: variables.into(), ..spec(1_000) }, Member::Only, &BTreeSet::new())
+    };
+    assert_eq!(key("1").base(), key("2").base());
+    let [one, other] = ["1", "2"].map(|value| key(value).counting(|_| true));
+    assert_eq!(one.differences(&other), ["the variable MKL_NUM_THREADS"].into());
+}
+
+#[test]
 fn parts_beyond_the_limit_still_count() {
     let key = |changed: u32| {
         let mut key = JobKey::default();
         (0..200).for_each(|at| key.add(&at.to_string(), &(at == changed)));
         key
     };
-    assert_eq!(key(150).differences(&key(151)), ["further inputs"].into());
+    assert_eq!(key(150).differences(&key(151)), ["one of its more than 100 variables, secrets and inputs"].into());
 }
 
 #[test]
@@ -99,7 +110,7 @@ fn a_reused_job_has_the_outputs_and_the_log_of_its_origin_and_saves_its_useful_t
 
 #[test]
 fn a_key_changes_only_with_what_can_change_the_result() {
-    let key = |spec: GroupSpec| JobKey::new(&spec, Member::Only, &CIRCUMSTANCES.into());
+    let key = |spec: GroupSpec| JobKey::new(&spec, Member::Only, &variables::CIRCUMSTANCES.into());
     let plain = key(spec(1_000));
     assert_eq!(JobKey::of(&after(&[plain.event(job(7))])).unwrap().shelf(), plain.shelf());
     let with = |change: fn(&mut GroupSpec)| key(changed(spec(1_000), change));
@@ -109,6 +120,7 @@ fn a_key_changes_only_with_what_can_change_the_result() {
         (key(spec(500)), None),
         (key(spec(1_001)), Some("the variable FNODE_JOB_CPUS")),
         (with(|it| it.options.processes = Some(2)), Some("the options")),
+        (with(|it| it.requirement.data = ["/nfs".into()].into()), Some("the paths of --data")),
         (with(|it| it.project.clear()), Some("the variable FNODE_PROJECT")),
         (with(|it| it.requirement.nodes = ["a".into()].into()), Some("the variable FNODE_NODE")),
         (with(|it| it.env = [("SEED".into(), "1".into())].into()), Some("the variable SEED")),

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::observation::{Aspect, Observation, SubmittedFiles};
+use super::dated::starts_of;
+use super::observation::{Aspect, Observation, SubmittedFiles, result_hash};
+use super::outside::{NodeFiles, OutsideFacts};
+use super::owner::JobOwner;
 use super::records;
 use super::zones::Zones;
 use crate::blob::FileKind;
@@ -41,6 +44,23 @@ pub enum Fingerprint {
     Unknown,
     /// The job's account may not look there.
     Forbidden,
+    /// A file of which each user has a copy.
+    Content {
+        size: u64,
+        content: ContentId,
+    },
+    /// A file of a Python, which may be installed elsewhere. `name` is its path below the packages or the programs.
+    Installed {
+        name: String,
+        content: ContentId,
+    },
+    /// The modification time of a directory, in nanoseconds.
+    DirectoryTime(i64),
+    /// The first fact of a list, which has no path: the name of the job's account, and the Python that the job has asked for.
+    Origin {
+        user_name: String,
+        python: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +73,7 @@ pub struct OutsideFact {
 /// go to the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TraceEvent {
-    /// The node writes it first.
+    /// A node of 0.5.0 writes it first.
     Began(Zones),
     Inside(Observation),
     /// A program other than make has read the times of this path.
@@ -71,6 +91,18 @@ pub enum TraceEvent {
     Ended {
         added_ms: u64,
     },
+    /// The node writes it first. A tracer of 0.5.0 cannot read it, and so records no trace that lacks the next kinds.
+    Prepared(Zones, JobOwner),
+    /// A file of the node's Python, with its path below the packages or the programs.
+    Installed(OutsideFact, String),
+    /// The time of a path outside that the job has examined. It is passed over if the job has listed its directory, and
+    /// has not opened it.
+    Timed {
+        fact: OutsideFact,
+        is_passed_over: bool,
+    },
+    /// A process outside of the job has sent it this signal.
+    Signalled(u8),
 }
 
 /// A blob with a list of records, and its size.
@@ -116,7 +148,8 @@ pub struct Trace<'a> {
     of_present: BTreeSet<Observation>,
     of_absent: Vec<u8>,
     examined: BTreeSet<String>,
-    pub outside: Vec<u8>,
+    pub outside: OutsideFacts,
+    pub signal: Option<u8>,
     pub doubt: Option<String>,
     pub appended: Option<String>,
     pub connected: Vec<(String, u16)>,
@@ -127,38 +160,35 @@ pub struct Trace<'a> {
 impl<'a> Trace<'a> {
     #[must_use]
     pub fn new(files: &'a SubmittedFiles, outputs: &'a Manifest) -> Self {
-        let mut trace = Self {
+        Self {
             files,
             outputs,
             of_present: BTreeSet::new(),
             of_absent: Vec::new(),
             examined: BTreeSet::new(),
-            outside: Vec::new(),
+            outside: OutsideFacts::default(),
+            signal: None,
             doubt: None,
             appended: None,
             connected: Vec::new(),
             added_ms: None,
-        };
-        // Such an output would replace the files that another job has there.
-        for file in outputs.files.iter().filter(|file| file.kind == FileKind::EmptyDirectory) {
-            trace.observe(Observation::listing(&file.path));
         }
-        trace
     }
 
-    /// `fingerprint` gives the present state of a path outside.
-    pub fn add(&mut self, event: TraceEvent, fingerprint: impl Fn(&str) -> Fingerprint) {
+    pub fn add(&mut self, event: TraceEvent, node: &impl NodeFiles) {
         match event {
             TraceEvent::Began(_) => {}
+            TraceEvent::Prepared(_, owner) => self.outside.owner = owner,
             TraceEvent::Inside(observation) => self.observe(observation),
             TraceEvent::Examined(path) => {
                 self.examined.extend(self.files.manifest.get(&path).map(|file| file.path.clone()));
                 self.observe(Observation::new(Aspect::Time, path));
             }
-            TraceEvent::Outside(fact) => records::append(&mut self.outside, &fact),
-            TraceEvent::Wrote(path) => {
-                records::append(&mut self.outside, &OutsideFact { fingerprint: fingerprint(&path), path });
-            }
+            TraceEvent::Outside(fact) => self.outside.add_found(fact, node),
+            TraceEvent::Wrote(path) => self.outside.add_written(path, node),
+            TraceEvent::Installed(fact, name) => self.outside.add_installed(fact, name, node),
+            TraceEvent::Timed { fact, is_passed_over } => self.outside.add_time(&fact, is_passed_over),
+            TraceEvent::Signalled(signal) => self.signal = Some(signal),
             TraceEvent::Appended(path) => self.appended = self.appended.take().or(Some(path)),
             TraceEvent::Connected(address, port) => self.connected.push((address, port)),
             TraceEvent::Doubt(why) | TraceEvent::Untraceable(why) => self.doubt = self.doubt.take().or(Some(why)),
@@ -196,8 +226,36 @@ impl<'a> Trace<'a> {
         Manifest { files, removed: Vec::new() }
     }
 
+    /// Whether the job has put the name of its user into the path of an output, as in `runs/ada/model`.
+    #[must_use]
+    pub fn has_used_name(&self) -> bool {
+        self.outputs.files.iter().any(|file| self.outside.owner.is_named_in(&file.path))
+    }
+
+    /// Lets a later job have the results at these [dated](super::dated) paths. It must not have edited them, because a
+    /// hit would put them back.
+    pub fn allow_own_results(&mut self, mut dated: BTreeSet<String>) {
+        dated.retain(|path| !self.files.contains(path));
+        if dated.is_empty() {
+            return;
+        }
+        let is_dated = |path: &str| starts_of(path).any(|start| dated.contains(start));
+        let mut kept = Vec::new();
+        for observation in observations(&self.of_absent).filter(|it| !is_dated(&it.path)) {
+            records::append(&mut kept, &observation);
+        }
+        for file in self.outputs.files.iter().filter(|it| it.kind != FileKind::EmptyDirectory && is_dated(&it.path)) {
+            records::append(&mut kept, &Observation::new(Aspect::OwnResult(result_hash(&file.kind)), &file.path));
+        }
+        self.of_absent = kept;
+    }
+
     /// Takes the observations of submitted paths, and the others.
     pub fn inside(&mut self) -> [Vec<u8>; 2] {
+        // Such an output would replace the files that another job has there.
+        for file in self.outputs.files.iter().filter(|file| file.kind == FileKind::EmptyDirectory) {
+            self.observe(Observation::listing(&file.path));
+        }
         // A program compares times in order to skip a file, so one that it has examined and not read may be a product.
         for path in std::mem::take(&mut self.examined) {
             let read = Observation::new(Aspect::Content, path);
@@ -220,12 +278,14 @@ pub fn observations(list: &[u8]) -> impl Iterator<Item = Observation> {
 mod tests {
     use super::*;
     use crate::reuse::observation::tests::files;
+    use crate::reuse::outside::tests::UniformFiles;
 
     /// Whether a job with the files `now` can reuse one that has made `outputs` from the files `then`.
     fn holds(events: &[TraceEvent], (then, outputs): (&str, &str), now: &str) -> bool {
         let (then, outputs, now) = (files(then), files(outputs).manifest, files(now));
         let mut trace = Trace::new(&then, &outputs);
-        events.iter().for_each(|event| trace.add(event.clone(), |_| Fingerprint::Absent));
+        events.iter().for_each(|event| trace.add(event.clone(), &UniformFiles(Fingerprint::Absent)));
+        trace.allow_own_results(["dated".to_owned()].into());
         trace.inside().iter().all(|list| then.digest(observations(list)) == now.digest(observations(list)))
     }
 
@@ -235,6 +295,16 @@ mod tests {
         assert!(holds(&events, ("", "a=1"), "a=2"));
         assert!(holds(&events, ("a=1", "a=1"), ""));
         assert!(!holds(&events, ("", ""), "a=2"), "the job has removed it again");
+    }
+
+    #[test]
+    fn a_dated_result_may_stay_unless_it_was_edited() {
+        let events = ["dated/log", "other/log"].map(|path| TraceEvent::Inside(Observation::new(Aspect::Content, path)));
+        let origin = ("", "dated/log=1 other/log=1");
+        assert!(holds(&events, origin, ""));
+        assert!(holds(&events, origin, "dated/log=1 dated/notes=1"));
+        assert!(!holds(&events, origin, "dated/log=2"));
+        assert!(!holds(&events, origin, "other/log=1"), "the job would append to it");
     }
 
     #[test]
@@ -258,8 +328,9 @@ mod tests {
     fn a_written_path_outside_must_stay_as_it_was_left() {
         let (none, outputs) = (files(""), Manifest::default());
         let mut trace = Trace::new(&none, &outputs);
-        trace.add(TraceEvent::Wrote("/nfs/out".to_owned()), |_| Fingerprint::Directory);
-        let facts: Vec<OutsideFact> = records::read(&trace.outside[..]).map(Result::unwrap).collect();
+        trace.add(TraceEvent::Wrote("/nfs/out".to_owned()), &UniformFiles(Fingerprint::Directory));
+        let facts: Vec<OutsideFact> =
+            records::read(&trace.outside.take_list("", false)[..]).skip(1).map(Result::unwrap).collect();
         assert_eq!(facts, [OutsideFact { path: "/nfs/out".to_owned(), fingerprint: Fingerprint::Directory }]);
     }
 }

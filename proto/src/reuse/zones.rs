@@ -1,46 +1,74 @@
-//! Which paths of a machine count for the result of a job. `docs/guides/reuse.md` shows this table to users.
+//! How each path of a machine counts for the result of a job. `exempt.rs` lists those that do not.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::exempt;
+use super::outside::EDITED_BYTES_MAX;
+use super::trace::Fingerprint;
 use crate::version::is_within;
 
-/// The programs and the settings of the machine.
-const OF_SYSTEM: &str = "/bin /boot /dev /etc /lib /lib32 /lib64 /nix /proc /run /sbin /snap /sys /usr /var/cache \
-    /var/log /opt/rocm /opt/nvidia /opt/intel";
-/// The sockets of services that read no files for their clients.
-const OF_SERVICES: &str = "/dev/log /run/dbus /run/fnode /run/munge /run/nscd /run/nslcd /run/nvidia-persistenced \
-    /run/nvidia-fabricmanager /run/samba /run/systemd /tmp/.X11-unix /tmp/nvidia-mps /var/lib/sss";
-const TEMPORARY: &str = "/dev/shm /tmp /var/tmp";
-/// What libraries and tools keep in a home directory.
-const IN_HOME: &str = ".aws .bashrc .cache .cargo .ccache .conda .condarc .config/git .config/matplotlib .config/pip \
-    .config/Ultralytics .config/uv .config/wandb .cupy .fnode .fnode-machines .fontconfig .gitconfig .ipython .julia \
-    .keras .local .netrc .npm .nv .profile .rustup .ssh .triton .wandb";
-/// The variables with which users move those caches.
-const CACHE_VARIABLES: &str = "CCACHE_DIR CUDA_CACHE_PATH FNODE_SOCKET HF_DATASETS_CACHE HF_HOME HF_HUB_CACHE \
-    JAX_COMPILATION_CACHE_DIR MPLCONFIGDIR NUMBA_CACHE_DIR PIP_CACHE_DIR PYTHONPYCACHEPREFIX TORCH_EXTENSIONS_DIR \
-    TORCHINDUCTOR_CACHE_DIR TRANSFORMERS_CACHE TRITON_CACHE_DIR UV_CACHE_DIR WANDB_CACHE_DIR XDG_CACHE_HOME";
-/// The parts of an installation of Python.
-const OF_PYTHON: &str = "bin conda-meta etc include lib lib64 pyvenv.cfg share ssl";
-/// Directories that do not count, wherever they are outside of the job.
-const IGNORED_NAMES: [&str; 2] = ["/__pycache__", "/.pyenv"];
+const TEMPORARY: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
+/// The parts of an installation of Python that its version stands for.
+const OF_PYTHON: [&str; 8] = ["conda-meta", "etc", "include", "lib", "lib64", "pyvenv.cfg", "share", "ssl"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Zone {
     /// The job's directory. Its files count by their content.
     Inside,
-    /// Files count by their fingerprint, also those that the job writes.
+    /// All counts, also what the job writes.
     Data,
-    /// Only what the job has not made itself counts.
+    /// The same, except for what the job has made under a unique name.
     Temporary,
     /// Nothing counts. A socket may belong to a service that reads the job's files, such as Docker.
     System,
-    /// Nothing counts: it is a cache, or it is part of the job's key.
+    /// Nothing counts: it is exempt, or it is part of the job's key.
     Ignored,
+    /// The cache of a library. Only the files count that the job has found there.
+    Derived,
+    /// The packages of a Python. The files that the job has used count by their content, wherever they are installed.
+    Packages,
+    /// The same for the programs beside a Python.
+    Programs,
 }
 
-/// The zone of each directory that has another one than its parent.
+impl Zone {
+    /// Whether a file counts in a zone that has only files. `name` is its path below the directory of the zone.
+    #[must_use]
+    pub fn counts_file(self, name: &str, found: &Fingerprint) -> bool {
+        match (self, found) {
+            // An empty file is a lock.
+            (Self::Derived, Fingerprint::File { size, .. }) => *size > 0,
+            // Installers write their own name and the place of the installation into the metadata.
+            (Self::Packages, Fingerprint::File { size, .. }) => {
+                *size <= EDITED_BYTES_MAX && !name.contains(".dist-info/") && !name.contains(".egg-info/")
+            }
+            // Python counts by its version, and the scripts that activate it name its place.
+            (Self::Programs, Fingerprint::File { .. } | Fingerprint::Link(_)) => {
+                !name.starts_with("python") && !name.starts_with("activate")
+            }
+            _ => false,
+        }
+    }
+}
+
+/// The directories with the packages and the programs of a Python, for an entry of its `sys.path`.
+#[must_use]
+pub fn installed_directories(entry: &str) -> Vec<(String, Zone)> {
+    if !entry.ends_with("/site-packages") && !entry.ends_with("/dist-packages") {
+        return Vec::new();
+    }
+    let programs =
+        prefix_of(entry).filter(|prefix| *prefix != "/usr").map(|prefix| (format!("{prefix}/bin"), Zone::Programs));
+    [(entry.to_owned(), Zone::Packages)].into_iter().chain(programs).collect()
+}
+
+fn prefix_of(entry: &str) -> Option<&str> {
+    entry.split_once("/lib/python").or_else(|| entry.split_once("/lib64/python")).map(|(prefix, _)| prefix)
+}
+
+/// The zone of each directory that has another one than its parent, the longest path first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zones(Vec<(String, Zone)>);
 
@@ -49,21 +77,14 @@ impl Zones {
     #[must_use]
     pub fn for_variables(variables: &BTreeMap<String, String>) -> Self {
         let mut zones = Self(Vec::new());
-        zones.add("", OF_SYSTEM, Zone::System);
-        zones.add("", OF_SERVICES, Zone::Ignored);
-        zones.add("", TEMPORARY, Zone::Temporary);
-        zones.set("/run/media", Zone::Data);
-        variables.get("TMPDIR").into_iter().for_each(|dir| zones.set(dir, Zone::Temporary));
-        variables.get("HOME").into_iter().for_each(|home| zones.add(&format!("{home}/"), IN_HOME, Zone::Ignored));
-        variables.get("TORCH_HOME").into_iter().for_each(|dir| zones.set(&format!("{dir}/hub"), Zone::Ignored));
-        for dir in CACHE_VARIABLES.split(' ').filter_map(|name| variables.get(name)) {
-            zones.set(dir, Zone::Ignored);
+        for (path, zone) in exempt::paths(variables) {
+            zones.set(&path, zone);
         }
+        for directory in TEMPORARY.into_iter().chain(variables.get("TMPDIR").map(String::as_str)) {
+            zones.set(directory, Zone::Temporary);
+        }
+        zones.set("/run/media", Zone::Data);
         zones
-    }
-
-    fn add(&mut self, start: &str, names: &str, zone: Zone) {
-        names.split(' ').for_each(|name| self.set(&format!("{start}{name}"), zone));
     }
 
     /// Replaces an earlier rule for the same path, and all those within the job's directory. Relative paths and the root get no rule.
@@ -75,10 +96,16 @@ impl Zones {
         }
     }
 
-    /// Ignores the Python with this entry in `sys.path`, because the versions of its packages are compared instead.
-    pub fn ignore_python(&mut self, entry: &str) {
-        let prefix = entry.split_once("/lib/python").or_else(|| entry.split_once("/lib64/python"));
-        prefix.into_iter().for_each(|(prefix, _)| self.add(&format!("{prefix}/"), OF_PYTHON, Zone::Ignored));
+    /// Adds the Pythons with these entries in `sys.path`, whose versions and packages the node compares.
+    pub fn add_pythons(&mut self, entries: &[String]) {
+        for prefix in entries.iter().filter_map(|entry| prefix_of(entry)) {
+            for part in OF_PYTHON.into_iter().chain(["bin"]) {
+                self.set(&format!("{prefix}/{part}"), Zone::Ignored);
+            }
+        }
+        for (directory, zone) in entries.iter().flat_map(|entry| installed_directories(entry)) {
+            self.set(&directory, zone);
+        }
     }
 
     /// Gives each rule also to the path that `resolve` returns for it, unless that has one.
@@ -93,18 +120,25 @@ impl Zones {
     /// The zone of an absolute path without links, and the rest of the path below the directory of its rule.
     #[must_use]
     pub fn of<'a>(&self, path: &'a str) -> (Zone, &'a str) {
-        let rule = self.0.iter().find(|(dir, _)| is_within(path, dir));
-        let (zone, rest) = rule.map_or((Zone::Data, path), |(dir, zone)| (*zone, &path[dir.len()..]));
+        let rule = self.0.iter().find_map(|(rule, zone)| Some((*zone, rest_below(rule, path)?)));
+        let (zone, rest) = rule.unwrap_or((Zone::Data, path));
         // The job's directory may itself be below a link to a cache, so only the rest is searched.
-        let has_name = |name: &&str| rest.match_indices(name).any(|(at, _)| is_within(&rest[at..], name));
-        let is_ignored = matches!(zone, Zone::Data | Zone::Temporary) && IGNORED_NAMES.iter().any(has_name);
-        (if is_ignored { Zone::Ignored } else { zone }, rest.trim_start_matches('/'))
+        let is_exempt = !matches!(zone, Zone::Inside | Zone::System | Zone::Ignored) && exempt::has_exempt_name(rest);
+        (if is_exempt { Zone::Ignored } else { zone }, rest.trim_start_matches('/'))
     }
 
     /// Whether a directory leads to one with a rule. Its existence says something about the node, not about data.
     #[must_use]
     pub fn is_on_the_way(&self, directory: &str) -> bool {
-        self.0.iter().any(|(dir, _)| is_within(dir, directory.trim_end_matches('/')))
+        let directory = directory.trim_end_matches('/');
+        self.0.iter().any(|(rule, zone)| is_within(rule, directory) && (*zone != Zone::Data || rule != directory))
+    }
+}
+
+fn rest_below<'a>(rule: &str, path: &'a str) -> Option<&'a str> {
+    match rule.strip_suffix('*') {
+        Some(start) => path.strip_prefix(start),
+        None => path.strip_prefix(rule).filter(|rest| rest.is_empty() || rest.starts_with('/')),
     }
 }
 
@@ -114,31 +148,45 @@ mod tests {
 
     #[test]
     fn the_rule_of_the_nearest_directory_applies() {
-        let variables = [("HOME", "/home/ada"), ("HF_HOME", "/nfs/hf/"), ("TORCH_HOME", "cache")];
+        let variables = [
+            ("HOME", "/home/ada"),
+            ("HF_HOME", "/nfs/hf/"),
+            ("NUMBA_CACHE_DIR", "/nfs"),
+            ("TRITON_CACHE_DIR", "/nfs/triton-cache"),
+        ];
         let mut zones = Zones::for_variables(&variables.map(|(name, value)| (name.into(), value.into())).into());
         zones.set("/home/ada/.fnode/jobs/1/work", Zone::Inside);
         zones.set("/usr/share/words", Zone::Data);
-        zones.ignore_python("/opt/conda/lib/python3.11/site-packages");
-        zones.ignore_python("/nfs/library");
-        zones.follow_links(|path| (path == "/home/ada/.cache").then(|| "/scratch/ada".to_owned()));
+        zones.add_pythons(&["/opt/conda/lib/python3.11/site-packages".to_owned(), "/nfs/library".to_owned()]);
+        zones.follow_links(|path| Some(format!("/scratch/ada/{}", path.strip_prefix("/home/ada/.cache/")?)));
         for (path, expected) in [
             ("/nfs/data/a.csv", Zone::Data),
             ("/nfs/library/a.py", Zone::Data),
             ("/nfs/library/__pycache__/a.pyc", Zone::Ignored),
-            ("/nfs/hf/hub/a", Zone::Ignored),
-            ("/nfs/hf2", Zone::Data),
-            ("/home/ada/.settings", Zone::Data),
-            ("/home/ada/.cache/torch", Zone::Ignored),
-            ("/scratch/ada/torch", Zone::Ignored),
+            ("/nfs/triton-cache/a", Zone::Ignored),
+            ("/nfs/hf/hub/a", Zone::Data),
+            ("/nfs/hf/token", Zone::Ignored),
+            ("/nfs/hf/datasets/a", Zone::Derived),
+            ("/home/ada/.bashrc", Zone::Data),
+            ("/home/ada/.cache/torch/hub/a.pt", Zone::Data),
+            ("/home/ada/.cache/pip/a", Zone::Ignored),
+            ("/home/ada/.cache/pipeline", Zone::Data),
+            ("/home/ada/.pyenv/shims/python", Zone::Ignored),
+            ("/home/ada/.pyenv/versions/3.9/bin/tool", Zone::Data),
+            ("/scratch/ada/pip", Zone::Ignored),
             ("/opt/conda/lib/libz.so", Zone::Ignored),
+            ("/opt/conda/lib/python3.11/site-packages/lab.py", Zone::Packages),
+            ("/opt/conda/bin/ffmpeg", Zone::Programs),
             ("/opt/conda/data", Zone::Data),
-            ("/usr/lib/libz.so", Zone::System),
+            ("/run/nvidia-imex/socket", Zone::Ignored),
+            ("/run/docker.sock", Zone::System),
             ("/usr/share/words/english", Zone::Data),
             ("/dev/shm/a", Zone::Temporary),
         ] {
             assert_eq!(zones.of(path).0, expected, "{path}");
         }
         assert_eq!(zones.of("/home/ada/.fnode/jobs/1/work/a/__pycache__"), (Zone::Inside, "a/__pycache__"));
-        assert_eq!(["/", "/home/ada", "/nfs/data"].map(|it| zones.is_on_the_way(it)), [true, true, false]);
+        let directories = ["/", "/home/ada", "/nfs/data", "/usr/share/words"];
+        assert_eq!(directories.map(|it| zones.is_on_the_way(it)), [true, true, false, false]);
     }
 }

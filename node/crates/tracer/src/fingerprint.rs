@@ -1,19 +1,16 @@
-//! The fingerprints of paths outside of a job. The tracer takes them, and a node compares them before a hit.
+//! The fingerprints of paths outside of a job. The tracer takes them, and `check.rs` compares them before a hit.
 
-use std::collections::HashSet;
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use proto::blob::path_text;
 use proto::reuse::trace::Fingerprint;
-use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 /// The fingerprint of `path` itself, also if it is a link.
-#[must_use]
-pub fn fingerprint(path: &Path) -> Fingerprint {
+pub(crate) fn fingerprint(path: &Path) -> Fingerprint {
     match path.symlink_metadata() {
         Ok(meta) => of_metadata(path, &meta),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Fingerprint::Absent,
@@ -23,48 +20,20 @@ pub fn fingerprint(path: &Path) -> Fingerprint {
     }
 }
 
-/// Compares paths with their earlier fingerprints. NFS answers `stat` from its cache for up to a minute, although it
-/// asks its server when a job opens the file. So this check asks the server, too.
-#[derive(Default)]
-pub struct FingerprintCheck {
-    /// The directories whose entries are known to be current.
-    refreshed: HashSet<PathBuf>,
-}
-
-impl FingerprintCheck {
-    /// Whether `path` still has the `earlier` fingerprint.
-    pub fn holds(&mut self, path: &Path, earlier: &Fingerprint) -> bool {
-        let stale: Vec<&Path> = path.ancestors().skip(1).take_while(|it| !self.refreshed.contains(*it)).collect();
-        // A client forgets the names in a directory when it learns that the directory has changed.
-        for directory in stale.into_iter().rev() {
-            ask_server(directory);
-            self.refreshed.insert(directory.to_owned());
-        }
-        ask_server(path);
-        is_unchanged(path, earlier)
+/// Like [`of_metadata`], but a directory has its modification time.
+pub(crate) fn with_time(path: &Path, meta: &Metadata) -> Fingerprint {
+    if meta.is_dir() {
+        Fingerprint::DirectoryTime(ns(meta.mtime(), meta.mtime_nsec()))
+    } else {
+        of_metadata(path, meta)
     }
 }
 
-/// Renews what a network file system has cached about `path`. The next look at the path meets any error again.
-fn ask_server(path: &Path) {
-    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_FORCE_SYNC;
-    let _ = rustix::fs::statx(CWD, path, flags, StatxFlags::BASIC_STATS);
-}
-
-fn is_unchanged(path: &Path, earlier: &Fingerprint) -> bool {
-    match earlier {
-        Fingerprint::Unknown => false,
-        Fingerprint::Listing(_) => listing(path) == *earlier,
-        // Programs search many directories, and pass over both kinds alike.
-        Fingerprint::Absent | Fingerprint::Forbidden => {
-            matches!(fingerprint(path), Fingerprint::Absent | Fingerprint::Forbidden)
-        }
-        _ => fingerprint(path) == *earlier,
-    }
+fn ns(seconds: i64, ns: i64) -> i64 {
+    seconds.saturating_mul(1_000_000_000).saturating_add(ns)
 }
 
 pub(crate) fn of_metadata(path: &Path, meta: &Metadata) -> Fingerprint {
-    let ns = |seconds: i64, ns| seconds.saturating_mul(1_000_000_000).saturating_add(ns);
     if meta.is_file() {
         let modified_ns = ns(meta.mtime(), meta.mtime_nsec());
         let changed_ns = ns(meta.ctime(), meta.ctime_nsec());

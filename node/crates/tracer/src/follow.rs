@@ -1,7 +1,7 @@
 //! The tracer: one process for each job, which looks at each stopped call and lets it go on. It serves the job until
 //! all its processes have ended, also when it records nothing more.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::io::{self, BufReader, Read as _, Write as _};
@@ -18,7 +18,7 @@ use proto::reuse::zones::Zone;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::calls::{self, Call, FileAccess, Follow, PathArgument};
-use crate::paths::{KnownDirectories, Lookup, absolute};
+use crate::paths::{KnownDirectories, Lookup, absolute, without_links};
 use crate::programs::{self, Hint, KnownProgram, Listings};
 use crate::recorder::{FoundPath, Recorder};
 use crate::sockets::{self, Address, Connections};
@@ -28,6 +28,9 @@ use crate::sys::{self, Resume, ThreadChange, Tid};
 const COST_FACTOR: u64 = 2;
 /// The kernel follows this many scripts to their interpreters.
 const INTERPRETERS_MAX: usize = 5;
+/// The signals with which people and schedulers ask a program to save and to end.
+const ENDING_SIGNALS: [i32; 7] =
+    [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGUSR1, libc::SIGUSR2, libc::SIGXCPU];
 
 struct Thread {
     /// Unlike its id, this changes when it executes a program.
@@ -46,6 +49,8 @@ struct Tracer {
     listings: Listings,
     connections: Connections,
     threads: HashMap<Tid, Thread>,
+    /// The ids of all threads that the job has had. The sender of a signal may have ended before it arrives.
+    own_ids: HashSet<Tid>,
     next_number: u64,
     /// Whether programs could gain privileges without the tracer.
     allows_privileges: bool,
@@ -72,10 +77,10 @@ impl Tracer {
     fn attach(main: Tid) -> io::Result<Self> {
         let path = std::env::var_os(TRACE_VARIABLE).unwrap_or_default();
         let file = OpenOptions::new().read(true).append(true).open(path)?;
-        let Some(Ok(TraceEvent::Began(mut zones))) = records::read(BufReader::new(&file)).next() else {
+        let Some(Ok(TraceEvent::Prepared(mut zones, owner))) = records::read(BufReader::new(&file)).next() else {
             return Err(io::ErrorKind::InvalidData.into());
         };
-        zones.follow_links(|path| Some(path_text(&os_path(path).canonicalize().ok()?)));
+        zones.follow_links(|path| Some(path_text(&without_links(&os_path(path))?)));
         std::env::set_current_dir("/")?;
         let mut job = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         job.write_all(&std::process::id().to_ne_bytes())?;
@@ -89,11 +94,12 @@ impl Tracer {
         let has_all_users = std::fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| map.contains("4294967295"));
         Ok(Self {
             main,
-            recorder: Recorder::new(file, zones),
+            recorder: Recorder::new(file, zones, owner),
             directories: KnownDirectories::default(),
             listings: Listings::default(),
             connections: Connections::default(),
             threads: HashMap::new(),
+            own_ids: HashSet::from([main]),
             next_number: 0,
             allows_privileges: has_all_users && rustix::thread::no_new_privs() == Ok(false),
             obstacle: None,
@@ -148,15 +154,32 @@ impl Tracer {
                 self.on_new_program(tid)?;
                 Resume::Run(0)
             }
-            libc::PTRACE_EVENT_STOP if signal != libc::SIGTRAP => Resume::Listen,
+            libc::PTRACE_EVENT_STOP if signal != libc::SIGTRAP => {
+                self.own_ids.insert(tid);
+                Resume::Listen
+            }
             0 if signal == libc::SIGTRAP | 0x80 => {
                 self.on_return(tid)?;
                 Resume::Run(0)
             }
-            0 => Resume::Run(signal),
-            _ => Resume::Run(0),
+            0 => {
+                self.on_signal(tid, signal)?;
+                Resume::Run(signal)
+            }
+            _ => {
+                self.own_ids.insert(tid);
+                Resume::Run(0)
+            }
         };
         if self.obstacle.is_some() { Ok(()) } else { sys::resume(tid, &how) }
+    }
+
+    /// A training that saves and exits after `kill` has exit code 0, but not the result of its command.
+    fn on_signal(&mut self, tid: Tid, signal: i32) -> io::Result<()> {
+        if ENDING_SIGNALS.contains(&signal) && !self.own_ids.contains(&sys::signal_sender(tid)?) {
+            self.recorder.write(&TraceEvent::Signalled(signal as u8));
+        }
+        Ok(())
     }
 
     fn on_new_program(&mut self, tid: Tid) -> io::Result<()> {
@@ -304,7 +327,7 @@ impl StoppedCall<'_> {
             return self.on_execute(place);
         }
         if self.thread.program == KnownProgram::Make {
-            match (access, self.tracer.recorder.submitted(&place)) {
+            match (access, place.submitted()) {
                 (FileAccess::Read, _) => self.tracer.listings.add_makefile(&place),
                 (FileAccess::Examine, Some(path)) => {
                     self.tracer.recorder.observe(Aspect::Time, &path);
@@ -345,7 +368,7 @@ impl StoppedCall<'_> {
             }
         }
         let Some(place) = self.find(None, path, true)? else { return Ok(()) };
-        let submitted = self.tracer.recorder.submitted(&place);
+        let submitted = place.submitted();
         let listings = &mut self.tracer.listings;
         match hint {
             Hint::EnsuresDirectory | Hint::EnsuresPath => {
@@ -365,7 +388,7 @@ impl StoppedCall<'_> {
 
     fn on_list(&mut self) -> io::Result<()> {
         let Some(place) = self.find(Some(0), b"", true)? else { return Ok(()) };
-        match self.tracer.recorder.submitted(&place) {
+        match place.submitted() {
             _ if self.thread.imported.as_ref().is_some_and(|(directory, _)| *directory == place.path) => {}
             Some(path) if self.thread.program == KnownProgram::Make => {
                 self.tracer.listings.make.listed.insert(path);
@@ -380,7 +403,11 @@ impl StoppedCall<'_> {
         let source = self.place(from)?;
         let onto = match flags.cast_unsigned() {
             flags if flags & libc::RENAME_EXCHANGE != 0 => FileAccess::MoveAway,
-            flags if flags & libc::RENAME_NOREPLACE != 0 => FileAccess::Create,
+            // Unlike a new temporary file, the target of `mv` has a name that another job would use, too.
+            flags if flags & libc::RENAME_NOREPLACE != 0 => {
+                self.place(to)?.into_iter().for_each(|place| self.note(place, FileAccess::Exists));
+                FileAccess::Overwrite
+            }
             _ if source.as_ref().is_some_and(FoundPath::is_directory) => FileAccess::ReplaceDirectory,
             _ => FileAccess::Overwrite,
         };
@@ -394,10 +421,9 @@ impl StoppedCall<'_> {
             Address::Internet(to) if !binds => self.tracer.connections.on_connect(to),
             Address::File(path) => {
                 let Some(place) = self.find(None, &path, !binds)? else { return Ok(()) };
-                let (zone, path) = self.tracer.recorder.zone(&place);
-                if !binds && place.meta.is_some() && !place.is_settled && zone != Zone::Ignored {
+                if !binds && place.meta.is_some() && !place.is_settled && place.zone != Zone::Ignored {
                     // Such a service may read the job's files for it, as Docker does.
-                    self.tracer.recorder.doubt(format!("has asked the service at {path}"));
+                    self.tracer.recorder.doubt(format!("has asked the service at {}", place.text));
                 } else {
                     self.note(place, if binds { FileAccess::Create } else { FileAccess::Exists });
                 }

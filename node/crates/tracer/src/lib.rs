@@ -5,6 +5,8 @@
 //! does, `paths.rs` follows its path, and `recorder.rs` decides what the result of the job depends on.
 
 mod calls;
+mod check;
+mod contents;
 mod fingerprint;
 mod follow;
 mod paths;
@@ -14,6 +16,8 @@ mod sockets;
 mod start;
 mod sys;
 
-pub use fingerprint::{FingerprintCheck, fingerprint};
+pub use check::{ChangedPath, FactCheck};
+pub use contents::ContentHashes;
 pub use follow::follow_main;
 pub use start::{FOLLOW_COMMAND, start_main};
+pub use sys::utc_offset_s;

@@ -48,6 +48,11 @@ pub(crate) fn absolute(tid: Tid, descriptor: i32, path: &[u8]) -> io::Result<Pat
     if start.is_absolute() { Ok(start.join(path)) } else { Err(io::Error::from_raw_os_error(libc::ENOTDIR)) }
 }
 
+/// Like `canonicalize`, but the end of the path need not exist yet.
+pub(crate) fn without_links(path: &Path) -> Option<PathBuf> {
+    path.canonicalize().ok().or_else(|| Some(without_links(path.parent()?)?.join(path.file_name()?)))
+}
+
 impl<'a> Lookup<'a> {
     pub(crate) fn new(tid: Tid, recorder: &'a mut Recorder, known: &'a mut KnownDirectories) -> Self {
         Self { tid, recorder, known, links: 0, is_personal: false }
@@ -93,8 +98,7 @@ impl<'a> Lookup<'a> {
     }
 
     fn place(&self, path: PathBuf, is_below_settled: bool) -> FoundPath {
-        let mut place = FoundPath { meta: path.symlink_metadata().ok(), path, is_settled: is_below_settled };
-        place.is_settled = is_below_settled || self.recorder.is_settled(&place);
-        place
+        let meta = path.symlink_metadata().ok();
+        self.recorder.locate(path, meta, is_below_settled)
     }
 }

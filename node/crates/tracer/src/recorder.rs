@@ -7,21 +7,24 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufWriter, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use proto::blob::{os_path, path_text};
 use proto::reuse::observation::{Aspect, Observation};
+use proto::reuse::owner::JobOwner;
 use proto::reuse::records;
 use proto::reuse::trace::{Fingerprint, OutsideFact, TraceEvent};
 use proto::reuse::zones::{Zone, Zones};
 
 use crate::calls::FileAccess;
-use crate::fingerprint::{fingerprint, listing, of_metadata};
+use crate::fingerprint::{fingerprint, listing, of_metadata, with_time};
 
 /// A longer trace stops recording, and its job goes on.
 const PATHS_MAX: usize = 5_000_000;
 const CHANGED_MAX: usize = 200_000;
 const PROBED_MAX: usize = 10_000;
+const TIMED_MAX: usize = 100_000;
 /// After this many equal answers about a path, a job is taken to wait for it.
 const WAITING_PROBES: u64 = 3;
 
@@ -40,6 +43,9 @@ enum Mark {
     Listed,
     Below,
     Written,
+    Opened,
+    /// The job has made it under a unique name in a temporary directory.
+    Scratch,
 }
 
 /// A path without links, as a job has found it.
@@ -50,6 +56,9 @@ pub(crate) struct FoundPath {
     pub(crate) meta: Option<Metadata>,
     /// Whether it is settled, or a directory above it.
     pub(crate) is_settled: bool,
+    pub(crate) zone: Zone,
+    /// The path as a text. Inside of the job's directory, it is that in a manifest.
+    pub(crate) text: String,
 }
 
 impl FoundPath {
@@ -61,6 +70,11 @@ impl FoundPath {
         self.meta.as_ref().is_some_and(Metadata::is_symlink)
     }
 
+    /// The path in a manifest, if it is inside and is not settled.
+    pub(crate) fn submitted(&self) -> Option<String> {
+        (self.zone == Zone::Inside && !self.is_settled).then(|| self.text.clone())
+    }
+
     fn fingerprint(&self) -> Fingerprint {
         self.meta.as_ref().map_or_else(|| fingerprint(&self.path), |meta| of_metadata(&self.path, meta))
     }
@@ -70,6 +84,7 @@ pub(crate) struct Recorder {
     /// `None` when the trace has ended.
     file: Option<BufWriter<File>>,
     pub(crate) zones: Zones,
+    owner: JobOwner,
     /// By a hash of the path, which keeps a million paths within 40 MB.
     marks: HashMap<u64, u16>,
     hasher: RandomState,
@@ -77,17 +92,21 @@ pub(crate) struct Recorder {
     changed: HashMap<PathBuf, Fingerprint>,
     /// The paths outside that the job has only looked at, and how often it has got that answer.
     probed: BTreeMap<String, (Fingerprint, u64)>,
+    /// The times of the examined paths outside whose other facts have none.
+    timed: Vec<OutsideFact>,
     /// The ensured directories of the job, and whether each was there before.
     ensured: Vec<(PathBuf, bool)>,
     has_doubt: bool,
 }
 
 impl Recorder {
-    pub(crate) fn new(file: File, zones: Zones) -> Self {
+    pub(crate) fn new(file: File, zones: Zones, owner: JobOwner) -> Self {
         let file = Some(BufWriter::new(file));
         Self {
             file,
             zones,
+            owner,
+            timed: Vec::new(),
             marks: HashMap::new(),
             hasher: RandomState::new(),
             changed: HashMap::new(),
@@ -123,11 +142,14 @@ impl Recorder {
         }
     }
 
-    /// The zone of a place, and its path in a manifest if it is inside.
-    pub(crate) fn zone(&self, place: &FoundPath) -> (Zone, String) {
-        let path = path_text(&place.path);
-        let (zone, rest) = self.zones.of(&path);
-        if zone == Zone::Inside { (zone, rest.to_owned()) } else { (zone, path) }
+    /// Finds the zone of a path once, for all rules about it.
+    pub(crate) fn locate(&self, path: PathBuf, meta: Option<Metadata>, is_below_settled: bool) -> FoundPath {
+        let whole = path_text(&path);
+        let (zone, rest) = self.zones.of(&whole);
+        let text = if zone == Zone::Inside { rest.to_owned() } else { whole };
+        let is_settled =
+            is_below_settled || (!matches!(zone, Zone::System | Zone::Ignored) && self.has(&text, Mark::Settled));
+        FoundPath { path, meta, is_settled, zone, text }
     }
 
     fn has(&self, path: &str, mark: Mark) -> bool {
@@ -140,22 +162,11 @@ impl Recorder {
         std::mem::replace(marks, *marks | 1 << mark as u16) != *marks
     }
 
-    pub(crate) fn is_settled(&self, place: &FoundPath) -> bool {
-        let (zone, path) = self.zone(place);
-        !matches!(zone, Zone::System | Zone::Ignored) && self.has(&path, Mark::Settled)
-    }
-
-    /// The path in a manifest, if the place is inside and is not settled.
-    pub(crate) fn submitted(&self, place: &FoundPath) -> Option<String> {
-        let (zone, path) = self.zone(place);
-        (zone == Zone::Inside && !place.is_settled).then_some(path)
-    }
-
     /// Writes an observation about the job's directory.
     pub(crate) fn observe(&mut self, aspect: Aspect, path: &str) {
         let mark = match aspect {
             Aspect::Kind => Mark::Kind,
-            Aspect::Content => Mark::Content,
+            Aspect::Content | Aspect::OwnResult(_) => Mark::Content,
             Aspect::Time | Aspect::Product => Mark::Time,
             Aspect::Overwritten => Mark::Overwritten,
             Aspect::Directory => Mark::Directory,
@@ -171,7 +182,7 @@ impl Recorder {
 
     /// A lookup has passed through this place. Whether it exists follows from what is found at the end.
     pub(crate) fn pass(&mut self, place: &FoundPath) {
-        if let Some(path) = self.submitted(place) {
+        if let Some(path) = place.submitted() {
             self.observe(Aspect::Directory, &path);
         }
     }
@@ -182,7 +193,7 @@ impl Recorder {
             return self.note(place, FileAccess::Exists);
         }
         self.pass(place);
-        let (zone, path) = self.zone(place);
+        let (zone, path) = (place.zone, place.text.clone());
         let is_new = !matches!(zone, Zone::System | Zone::Ignored) && self.mark(&path, Mark::Ensured);
         if is_new && zone == Zone::Inside && !place.is_settled {
             self.ensured.push((place.path.clone(), place.meta.is_some()));
@@ -193,6 +204,11 @@ impl Recorder {
     /// Otherwise its first state counts after all.
     pub(crate) fn finish(&mut self) {
         self.write_probed();
+        for fact in std::mem::take(&mut self.timed) {
+            let is_listed = self.has(fact.path.rsplit_once('/').map_or("", |(parent, _)| parent), Mark::Listed);
+            let is_passed_over = is_listed && !self.has(&fact.path, Mark::Opened);
+            self.write(&TraceEvent::Timed { fact, is_passed_over });
+        }
         for (path, was_there) in std::mem::take(&mut self.ensured) {
             if !path.is_dir() || (was_there && !self.has_result(&path)) {
                 let relative = self.zones.of(&path_text(&path)).1.to_owned();
@@ -212,19 +228,53 @@ impl Recorder {
 
     /// Call it before the kernel executes the access.
     pub(crate) fn note(&mut self, place: &FoundPath, access: FileAccess) {
-        match self.zone(place) {
+        match place.zone {
             _ if place.is_settled => {}
-            (Zone::Inside, path) => self.note_inside(place, &path, access),
-            (zone @ (Zone::Data | Zone::Temporary), path) => self.note_outside(place, &path, zone, access),
-            (Zone::System | Zone::Ignored, _) => {}
+            Zone::Inside => self.note_inside(place, &place.text, access),
+            Zone::Data | Zone::Temporary => self.note_outside(place, &place.text, place.zone, access),
+            Zone::Derived | Zone::Packages | Zone::Programs => self.note_file(place, access),
+            Zone::System | Zone::Ignored => {}
+        }
+    }
+
+    /// For a zone in which only files count. One that the job has missed or replaced at first is its own.
+    fn note_file(&mut self, place: &FoundPath, access: FileAccess) {
+        if !self.mark(&place.text, Mark::Content) || matches!(access, FileAccess::Overwrite | FileAccess::Remove) {
+            return;
+        }
+        let Some(meta) = &place.meta else { return };
+        let (zone, name) = self.zones.of(&place.text);
+        let name = name.to_owned();
+        let fact = OutsideFact { path: place.text.clone(), fingerprint: of_metadata(&place.path, meta) };
+        if zone.counts_file(&name, &fact.fingerprint) {
+            self.write(&if zone == Zone::Derived {
+                TraceEvent::Outside(fact)
+            } else {
+                TraceEvent::Installed(fact, name)
+            });
+        }
+    }
+
+    /// The fingerprint of shared data has its times already. Those of a directory and of a personal file have none.
+    fn note_time(&mut self, place: &FoundPath, path: &str) {
+        let Some(meta) = place.meta.as_ref().filter(|_| !self.changed.contains_key(&place.path)) else { return };
+        let lacks_time = meta.is_dir() || (meta.is_file() && self.owner.root_of(path).is_some());
+        if !lacks_time || !self.mark(path, Mark::Examined) {
+            return;
+        }
+        let fact = OutsideFact { path: path.to_owned(), fingerprint: with_time(&place.path, meta) };
+        if self.timed.len() < TIMED_MAX {
+            self.timed.push(fact);
+        } else {
+            self.write(&TraceEvent::Timed { fact, is_passed_over: true });
         }
     }
 
     fn note_inside(&mut self, place: &FoundPath, path: &str, access: FileAccess) {
         use FileAccess::{Append, Create, MakeDirectory, Modify, Overwrite, ReplaceDirectory, Update};
         if matches!(access, Append | Create | MakeDirectory | Modify | Overwrite | ReplaceDirectory | Update) {
-            let parent = place.path.parent().map(|it| FoundPath { path: it.to_owned(), meta: None, is_settled: false });
-            if let Some(parent) = parent.and_then(|parent| self.submitted(&parent)) {
+            let parent = place.path.parent().map(|parent| self.locate(parent.to_owned(), None, false));
+            if let Some(parent) = parent.and_then(|parent| parent.submitted()) {
                 self.observe(Aspect::Kind, &parent);
             }
         }
@@ -254,10 +304,15 @@ impl Recorder {
         let may_be_directory = place.meta.is_none() || place.is_directory();
         let is_input = match access {
             FileAccess::Modify | FileAccess::Append | FileAccess::Overwrite => false,
-            FileAccess::Create | FileAccess::MakeDirectory | FileAccess::ReplaceDirectory if is_new_scratch => false,
+            FileAccess::Create | FileAccess::MakeDirectory if is_new_scratch => false,
             FileAccess::List | FileAccess::MoveAway => true,
             _ => !(self.has(path, Mark::Ensured) || (may_be_directory && self.zones.is_on_the_way(path))),
         };
+        match access {
+            FileAccess::Examine if is_input => self.note_time(place, path),
+            FileAccess::Read | FileAccess::List => drop(self.mark(path, Mark::Opened)),
+            _ => {}
+        }
         let mark = match access {
             FileAccess::List => Mark::Listed,
             FileAccess::MoveAway => Mark::Below,
@@ -313,50 +368,54 @@ impl Recorder {
 
     /// Whether [`Self::on_success`] must follow this access.
     pub(crate) fn awaits(&self, place: &FoundPath, access: FileAccess) -> bool {
-        let zone = self.zone(place).0;
+        let zone = place.zone;
         match access {
             FileAccess::Exists | FileAccess::Examine | FileAccess::Read | FileAccess::Execute | FileAccess::List => {
                 false
             }
             _ if zone == Zone::Data => true,
+            _ if zone == Zone::Temporary => !self.is_in_scratch(&place.path),
             _ if place.is_settled || matches!(zone, Zone::System | Zone::Ignored) => false,
-            FileAccess::Modify | FileAccess::Append | FileAccess::Update => zone == Zone::Temporary,
+            FileAccess::Modify | FileAccess::Append | FileAccess::Update => false,
             _ => true,
         }
     }
 
-    /// A directory that somebody has made in `/tmp` is like any other, except for files with new, unique names.
-    fn is_scratch(&self, place: &FoundPath, access: FileAccess) -> bool {
-        let is_at_top = !self.zones.of(&path_text(&place.path)).1.contains('/');
-        let is_in_own = place.path.parent().is_some_and(|parent| self.changed.contains_key(parent));
-        match access {
-            _ if place.is_settled || is_in_own => true,
-            FileAccess::Append => false,
-            FileAccess::Overwrite | FileAccess::Modify | FileAccess::Update => is_at_top,
-            _ => true,
-        }
+    /// Whether no fact says that this directory was absent. What the job misses below it must then be recorded.
+    fn is_made_on_demand(&self, directory: &FoundPath) -> bool {
+        self.has(&directory.text, Mark::Ensured)
+            || (directory.zone != Zone::Inside && self.zones.is_on_the_way(&directory.text))
+            || (directory.zone == Zone::Temporary && !has_unique_name(&directory.path, FileAccess::MakeDirectory))
+    }
+
+    fn is_in_scratch(&self, path: &Path) -> bool {
+        path.ancestors().any(|above| self.has(&path_text(above), Mark::Scratch))
     }
 
     /// `place` is as it was before the access.
     pub(crate) fn on_success(&mut self, place: &FoundPath, access: FileAccess) {
-        let (zone, path) = self.zone(place);
+        let (zone, path) = (place.zone, place.text.clone());
         let is_partial = matches!(access, FileAccess::Modify | FileAccess::Append | FileAccess::Update)
-            || (access == FileAccess::MakeDirectory && self.has(&path, Mark::Ensured));
+            || (access == FileAccess::MakeDirectory && self.is_made_on_demand(place));
         match zone {
             Zone::System | Zone::Ignored => return,
             _ if place.is_settled => {}
             _ if !is_partial => {
                 self.mark(&path, Mark::Settled);
             }
-            Zone::Inside => {}
+            Zone::Inside | Zone::Derived | Zone::Packages | Zone::Programs => {}
             _ if self.changed.len() >= CHANGED_MAX => self.doubt("has changed too many files outside".to_owned()),
             _ => {
                 let first = place.meta.as_ref().map_or(Fingerprint::Absent, |meta| of_metadata(&place.path, meta));
                 self.changed.entry(os_path(&path)).or_insert(first);
             }
         }
-        let is_kept = zone == Zone::Data || (zone == Zone::Temporary && !self.is_scratch(place, access));
-        if is_kept && !self.zones.is_on_the_way(&path) && self.mark(&path, Mark::Written) {
+        if zone == Zone::Temporary && !is_partial && has_unique_name(&place.path, access) {
+            self.mark(&path, Mark::Scratch);
+        } else if matches!(zone, Zone::Data | Zone::Temporary)
+            && !self.zones.is_on_the_way(&path)
+            && self.mark(&path, Mark::Written)
+        {
             self.write(&if access == FileAccess::Append {
                 TraceEvent::Appended(path)
             } else {
@@ -364,4 +423,11 @@ impl Recorder {
             });
         }
     }
+}
+
+/// `mkstemp` insists on a new file, and `mkdtemp` makes a private directory. Another job can find and replace all else
+/// that a job leaves in `/tmp`.
+fn has_unique_name(made: &Path, access: FileAccess) -> bool {
+    let is_private = || made.symlink_metadata().is_ok_and(|meta| meta.mode() & 0o777 == 0o700);
+    access == FileAccess::Create || (access == FileAccess::MakeDirectory && is_private())
 }

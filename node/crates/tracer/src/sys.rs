@@ -17,6 +17,7 @@ const USUAL_PATH: usize = 256;
 const PTRACE_CONT: c_uint = 7;
 const PTRACE_SYSCALL: c_uint = 24;
 const PTRACE_GETEVENTMSG: c_uint = 0x4201;
+const PTRACE_GETSIGINFO: c_uint = 0x4202;
 const PTRACE_SEIZE: c_uint = 0x4206;
 const PTRACE_LISTEN: c_uint = 0x4208;
 const PTRACE_GET_SYSCALL_INFO: c_uint = 0x420e;
@@ -89,6 +90,28 @@ pub(crate) fn former_id(tid: Tid) -> io::Result<Tid> {
     // SAFETY: the kernel writes one `unsigned long`.
     unsafe { ptrace(PTRACE_GETEVENTMSG, tid, 0, (&raw mut message).expose_provenance()) }?;
     Ok(message as Tid)
+}
+
+/// The process that has sent the signal at which a thread has stopped. It is 0 for the kernel.
+pub(crate) fn signal_sender(tid: Tid) -> io::Result<Tid> {
+    // SAFETY: zeros are a valid `siginfo_t`, and the kernel writes one.
+    unsafe {
+        let mut info = std::mem::zeroed::<libc::siginfo_t>();
+        ptrace(PTRACE_GETSIGINFO, tid, 0, (&raw mut info).expose_provenance())?;
+        Ok(info.si_pid())
+    }
+}
+
+/// The seconds by which the local time of this machine is ahead of UTC.
+#[must_use]
+pub fn utc_offset_s() -> i64 {
+    // SAFETY: zeros are a valid `tm`, and both pointers are valid during the call.
+    unsafe {
+        let now = libc::time(std::ptr::null_mut());
+        let mut local = std::mem::zeroed::<libc::tm>();
+        libc::localtime_r(&raw const now, &raw mut local);
+        local.tm_gmtoff
+    }
 }
 
 fn wait(kind: libc::idtype_t, tid: Tid, flags: c_int) -> io::Result<(Tid, ThreadChange)> {

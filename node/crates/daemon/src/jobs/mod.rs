@@ -73,6 +73,7 @@ pub struct Jobs {
     pub(crate) storing: storing::AllStoring,
     runtime_infos: RuntimeInfos,
     seen_traces: reuse::SeenTraces,
+    content_hashes: tracer::ContentHashes,
     pub(crate) workspaces: Arc<Workspaces>,
     programs: Programs,
     short_paths: prepare::short_paths::ShortPaths,
@@ -163,6 +164,7 @@ impl Jobs {
             storing: Default::default(),
             runtime_infos: RuntimeInfos::default(),
             seen_traces: reuse::SeenTraces::default(),
+            content_hashes: tracer::ContentHashes::default(),
             programs,
         }
     }

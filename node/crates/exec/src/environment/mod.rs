@@ -21,6 +21,7 @@ mod conda;
 mod copy;
 mod error;
 mod follow;
+pub mod installed_files;
 mod installers;
 mod intact;
 mod origin;

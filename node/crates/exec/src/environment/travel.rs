@@ -133,7 +133,13 @@ impl Environments {
     /// Returns `name==version` of the packages in an environment. Blocks.
     #[must_use]
     pub fn packages(&self, key: &str) -> Vec<String> {
-        self.origin(key).map(|_| packages::packages(&self.inner.store.venv(key))).unwrap_or_default()
+        self.built_root(key).map(|root| packages::packages(&root)).unwrap_or_default()
+    }
+
+    /// The directory with `bin` and `lib` of an environment, if this node has it.
+    #[must_use]
+    pub fn built_root(&self, key: &str) -> Option<std::path::PathBuf> {
+        self.origin(key).map(|_| self.inner.store.venv(key))
     }
 
     /// The directory of an environment.

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use exec::environment::{Environment, packages, versions_in};
+use exec::environment::{Environment, installed_files, packages, versions_in};
 use futures::future::join_all;
 use proto::event::Event;
 use proto::fields::{INSTALLED, TaggedFields};
@@ -15,12 +15,16 @@ use proto::job::EnvironmentRule;
 use proto::record::JobRecord;
 use proto::{ContentId, GroupSpec, NodeId};
 
+use super::node_variables;
 use crate::error::{NodeError, blocking};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 
 /// The start of a key that means the node's own Python, and no built environment.
-pub(super) const OF_NODE: &str = "node\n";
+const OF_NODE: &str = "node\n";
+/// The starts of the keys that mean a built environment. A node can build a pinned one again.
+const OF_BUILT: &str = "built\n";
+const OF_PINNED: &str = "pinned\n";
 const ASK: &str = "import sys; print('\\n'.join([sys.version.split()[0]] + sys.path))";
 const ASK_MAX: Duration = Duration::from_secs(20);
 /// The answer of an interpreter is used for this time. Its directories are read each time.
@@ -30,10 +34,20 @@ fn digest(lines: &[String]) -> String {
     ContentId::of(lines.join("\n").as_bytes()).short()
 }
 
-/// The digest of a node's answer for `key`. An environment answers with its packages. A node of 0.3.0 adds its own
-/// Python to that of the job.
-fn digest_of(key: &str, answer: &[String]) -> Option<String> {
-    if key.starts_with(OF_NODE) { answer.get(..1).map(digest) } else { Some(digest(answer)) }
+/// Answers a question about what a job would get on this node. `None` if `key` is only the id of an environment. Blocks.
+pub(super) fn answer(jobs: &Jobs, key: &str) -> Option<Vec<String>> {
+    if key.starts_with(OF_NODE) {
+        return Some(of_node(jobs, key));
+    }
+    let Some(id) = key.strip_prefix(OF_BUILT).or_else(|| key.strip_prefix(OF_PINNED)) else {
+        return node_variables::answer(jobs, key);
+    };
+    Some(jobs.environments.built_root(id).map(|root| of_built(&root)).unwrap_or_default())
+}
+
+/// Blocks.
+fn of_built(root: &Path) -> Vec<String> {
+    vec![digest(&installed_files::of_environment(root))]
 }
 
 /// The key with which nodes are asked what they would give to a job.
@@ -58,15 +72,14 @@ fn ask_python(jobs: &Jobs, python: PathBuf) -> String {
 
 /// The version in an answer of [`ask_python`], and the packages in its directories unless `is_exact`. Blocks.
 fn contents(answer: &str, is_exact: bool) -> impl Iterator<Item = String> {
-    let entries = answer.lines().skip(1).filter(move |_| !is_exact).flat_map(std::fs::read_dir).flatten();
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let packages = names.filter(|name| name.ends_with(".dist-info") || name.ends_with(".egg-info"));
+    let directories = answer.lines().skip(1).filter(move |_| !is_exact);
+    let packages = directories.flat_map(|directory| installed_files::in_directory(Path::new(directory)));
     answer.lines().take(1).map(str::to_owned).chain(packages)
 }
 
 /// Answers the question of [`key_of`] with the digest of what the job would get. If its account cannot execute the
 /// node's Python, it gets a substitute. Blocks.
-pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
+fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
     let [_, version, is_exact, user, program] = key.splitn(5, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
     let (is_exact, account) = (is_exact == "true", jobs.accounts.of(user));
     let interpreter = |is_for_others| jobs.environments.interpreter(version, is_for_others).ok();
@@ -77,11 +90,13 @@ pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
     };
     let answers = pythons.map(|python| python.map(|python| ask_python(jobs, python)).unwrap_or_default());
     let mut found = BTreeSet::from([std::env::consts::ARCH.to_owned()]);
-    found.extend(answers.iter().flat_map(|answer| contents(answer, is_exact)));
+    found.extend(BTreeSet::from_iter(&answers).into_iter().flat_map(|answer| contents(answer, is_exact)));
     let home = home_of(jobs, user);
-    found.extend(home.iter().filter(|_| !is_exact).flat_map(|home| packages::packages(&home.join(".local"))));
+    found.extend(
+        home.iter().filter(|_| !is_exact).flat_map(|home| installed_files::of_environment(&home.join(".local"))),
+    );
     // The program may be in an environment of its user, so the node must not run it.
-    found.extend(Path::new(program).ancestors().nth(2).into_iter().flat_map(packages::packages));
+    found.extend(Path::new(program).ancestors().nth(2).into_iter().flat_map(installed_files::of_environment));
     let own = digest(&Vec::from_iter(found));
     let of_account = account.and_then(|_| interpreter(true)).map(|python| ask_python(jobs, python));
     let substitute = of_account.filter(|answer| *answer != answers[0]).map(|answer| {
@@ -100,9 +115,9 @@ pub(crate) fn home_of(jobs: &Jobs, user: &str) -> Option<PathBuf> {
 }
 
 /// The entries of `sys.path` in the Pythons whose packages [`of_node`] compares. Blocks.
-pub(crate) fn compared_directories(jobs: &Jobs, spec: &GroupSpec) -> Vec<String> {
-    let interpreter = |is_for_others| jobs.environments.interpreter(&spec.requirement.python, is_for_others).ok();
-    let pythons = match spec.requirement.python.as_str() {
+pub(crate) fn compared_directories(jobs: &Jobs, version: &str) -> Vec<String> {
+    let interpreter = |is_for_others| jobs.environments.interpreter(version, is_for_others).ok();
+    let pythons = match version {
         "" => [Some("python3".into()), jobs.accounts.are_used().then(|| interpreter(true)).flatten()],
         _ => [false, jobs.accounts.are_used()].map(interpreter),
     };
@@ -126,16 +141,14 @@ pub(crate) async fn record(jobs: &Arc<Jobs>, run: &LocalAttempt, built: Option<A
     }
     let (shared, spec, attempt) = (jobs.clone(), run.spec.clone(), run.attempt);
     let look = move || {
-        let mut digests = BTreeMap::new();
+        let mut digests = BTreeMap::from([node_variables::record(&shared, &spec.user)]);
         if spec.image.is_none() {
             let key = key_of(&spec);
-            digests.extend(digest_of(&key, &of_node(&shared, &key)).map(|had| (key, had)));
+            digests.insert(key.clone(), digest(&of_node(&shared, &key)));
         }
-        if let Some(built) = built
-            && let installed = packages::packages(&built.root)
-            && !is_pinned(&shared, &spec, &installed)
-        {
-            digests.insert(built.id.clone(), digest(&installed));
+        if let Some(built) = built {
+            let start = if is_pinned(&shared, &spec, &packages::packages(&built.root)) { OF_PINNED } else { OF_BUILT };
+            digests.insert(format!("{start}{}", built.id), digest(&of_built(&built.root)));
         }
         Ok(TaggedFields::of(&INSTALLED, &(attempt, digests)))
     };
@@ -144,7 +157,8 @@ pub(crate) async fn record(jobs: &Arc<Jobs>, run: &LocalAttempt, built: Option<A
     }
 }
 
-/// What the nodes have answered for the jobs of one group, by key. `None` if no node could be asked.
+/// What the nodes have answered for the jobs of one group, by key. `None` if no node could be asked, or if none has
+/// a pinned environment.
 #[derive(Default)]
 pub(crate) struct InstalledSurvey(BTreeMap<String, Option<BTreeSet<String>>>);
 
@@ -157,15 +171,17 @@ impl InstalledSurvey {
         earlier: &JobRecord,
     ) -> Result<bool, NodeError> {
         let Ok(Some((attempt, digests))) = earlier.fields.get(&INSTALLED) else { return Ok(false) };
-        for (key, had) in digests {
+        for (key, had) in digests.into_iter().filter(|(key, _)| key != node_variables::KEY) {
             // The new job may have another user.
             let key = if key.starts_with(OF_NODE) { key_of(spec) } else { key };
             if !self.0.contains_key(&key) {
                 // Built environments travel, so any node may have them.
                 let nodes = connected(jobs, key.starts_with(OF_NODE).then_some(spec)).await?;
                 let answers = join_all(nodes.iter().map(|&node| jobs.packages_of_environment(node, &key))).await;
-                let digests = answers.iter().flatten().filter_map(|lines| digest_of(&key, lines)).collect();
-                self.0.insert(key.clone(), (!nodes.is_empty()).then_some(digests));
+                let found = answers.iter().flatten().filter(|lines| !lines.is_empty());
+                let digests: BTreeSet<String> = found.map(|lines| digest(lines)).collect();
+                let is_unknown = nodes.is_empty() || (digests.is_empty() && key.starts_with(OF_PINNED));
+                self.0.insert(key.clone(), (!is_unknown).then_some(digests));
             }
             if self.0[&key].as_ref().is_some_and(|now| !now.contains(&had)) {
                 return Ok(false);

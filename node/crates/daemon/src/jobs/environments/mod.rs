@@ -6,6 +6,7 @@ mod choice;
 mod fetch;
 pub(super) mod first;
 pub(crate) mod installed;
+pub(crate) mod node_variables;
 pub(super) mod passing;
 pub(super) mod recent;
 mod rerun;

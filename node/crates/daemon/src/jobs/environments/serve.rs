@@ -39,10 +39,10 @@ pub(crate) async fn respond(jobs: &Arc<Jobs>, question: EnvironmentQuestion) -> 
 /// Answers the questions that a node also asks itself.
 pub(super) async fn describe(jobs: &Arc<Jobs>, question: EnvironmentQuestion) -> EnvironmentAnswer {
     let answer = on_disk(jobs, move |jobs| match question {
-        EnvironmentQuestion::Packages(key) if key.starts_with(super::installed::OF_NODE) => {
-            Ok(EnvironmentAnswer::Packages(super::installed::of_node(jobs, &key)))
+        EnvironmentQuestion::Packages(key) => {
+            let lines = super::installed::answer(jobs, &key).unwrap_or_else(|| jobs.environments.packages(&key));
+            Ok(EnvironmentAnswer::Packages(lines))
         }
-        EnvironmentQuestion::Packages(key) => Ok(EnvironmentAnswer::Packages(jobs.environments.packages(&key))),
         _ => Ok(EnvironmentAnswer::List(stored(jobs).take(LISTED_MAX).collect())),
     });
     answer.await.unwrap_or_else(EnvironmentAnswer::Unable)

@@ -6,9 +6,13 @@ use std::sync::Arc;
 use proto::blob::FileKind;
 use proto::codec::{encode_body, from_text};
 use proto::directory::{ORDER_FILE, is_of_editor};
+use proto::job_options::secret_parts;
 use proto::pipeline::{Condition, Plan, job_inputs};
+use proto::reuse::dated::digits;
 use proto::reuse::observation::SubmittedFiles;
-use proto::reuse::{CIRCUMSTANCES, DIFF_FILE, JobKey, is_source, leaving_link, obstacle};
+use proto::reuse::outside::names_times;
+use proto::reuse::variables::{CIRCUMSTANCES, is_token, named_in};
+use proto::reuse::{DIFF_FILE, JobKey, is_source, leaving_link, obstacle};
 use proto::sweep::{Definition, TrialPlan};
 use proto::version::Pattern;
 use proto::{ContentId, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
@@ -47,7 +51,7 @@ pub(super) struct GroupKeys<'a> {
     pub(super) spec: &'a GroupSpec,
     pub(super) files: SubmittedFiles,
     /// The optional variables that any of its files names.
-    named: BTreeSet<&'static str>,
+    pub(super) named: BTreeSet<&'static str>,
     pub(super) answers: KnownAnswers,
     /// The parts that all jobs of the group have in common.
     parts: Vec<(String, ContentId)>,
@@ -64,11 +68,11 @@ impl<'a> GroupKeys<'a> {
         obstacle(spec).map_or(Ok(()), |why| Err(NoKey::Never(why.to_owned())))?;
         let files = submitted(jobs, spec).await?;
         let code = code(&files);
-        let (named, services) = circumstances(jobs, spec, &code).await?;
+        let Mentions { variables: named, services, .. } = mentions(jobs, spec, &code, BTreeMap::new()).await?;
         let mut keys = Self { group, spec, files, named, answers: KnownAnswers::default(), parts: Vec::new() };
         services.revisions().for_each(|it| keys.add(JobKey::SERVICES.to_owned(), &it));
         keys.add(JobKey::CODE.to_owned(), &code);
-        for name in &spec.secrets {
+        for name in spec.secrets.iter().filter(|name| !is_token(secret_parts(name).0)) {
             // Each value has a random id. The value of the job's node replaces that of the submitter's node.
             jobs.replication.publish_secrets().await?;
             let all = named_secrets(&jobs.context.store)?.into_iter().filter(|it| it.name == *name);
@@ -147,30 +151,50 @@ pub(super) async fn submitted(jobs: &Jobs, spec: &GroupSpec) -> Result<Submitted
     Ok(SubmittedFiles::new(files, order.unwrap_or_default()))
 }
 
-/// The optional variables and the services that a job, or the code in `files`, names.
-pub(super) async fn circumstances(
+/// What the command and the code of a job name.
+pub(super) struct Mentions {
+    pub(super) variables: BTreeSet<&'static str>,
+    pub(super) services: UsedServices,
+    pub(super) has_times: bool,
+    /// The dated outputs whose time they do not name. So the job has taken it from the clock.
+    pub(super) dated: BTreeMap<String, String>,
+}
+
+impl Mentions {
+    fn search(&mut self, text: &str) {
+        self.variables.extend(named_in(text));
+        self.services.search(text);
+        self.has_times |= names_times(text);
+        if !self.dated.is_empty() {
+            let digits = digits(text);
+            self.dated.retain(|_, second| !digits.contains(second.as_str()));
+        }
+    }
+}
+
+/// Searches the specification of a job, and the code in `files`. `dated` are the results of `dated_paths`.
+pub(super) async fn mentions(
     jobs: &Jobs,
     spec: &GroupSpec,
     files: &Manifest,
-) -> Result<(BTreeSet<&'static str>, UsedServices), NodeError> {
-    let mut services = UsedServices::read(&jobs.context.store)?;
-    spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]).for_each(|text| services.search(text));
+    dated: BTreeMap<String, String>,
+) -> Result<Mentions, NodeError> {
+    // The user has set these on purpose.
+    let given = CIRCUMSTANCES.into_iter().filter(|name| spec.env.contains_key(*name));
+    let variables = JobKey::named_by(spec).into_iter().chain(given).collect();
+    let mut found = Mentions { variables, services: UsedServices::read(&jobs.context.store)?, has_times: false, dated };
+    spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]).for_each(|text| found.search(text));
     let texts = files.files.iter().filter(|file| is_source(file)).filter_map(|file| match file.kind {
         FileKind::File { content, size, .. } => Some((content, size)),
         _ => None,
     });
-    // The user has set these on purpose.
-    let given = CIRCUMSTANCES.into_iter().filter(|name| spec.env.contains_key(*name));
-    let mut named: BTreeSet<_> = JobKey::named_by(spec).into_iter().chain(given).collect();
     let (texts, blobs) = (texts.collect::<Vec<_>>(), jobs.context.blobs.clone());
     jobs.replication.fetch_blobs(&texts, |_| ()).await?;
     blocking(move || {
         for (content, _) in texts {
-            let text = String::from_utf8_lossy(&blobs.read_small(content, CODE_BYTES_MAX)?).into_owned();
-            named.extend(JobKey::named_in(&text));
-            services.search(&text);
+            found.search(&String::from_utf8_lossy(&blobs.read_small(content, CODE_BYTES_MAX)?));
         }
-        Ok((named, services))
+        Ok(found)
     })
     .await
 }

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use api::submit::Choices;
+use api::submit::{ACTIVE_PACKAGES, Choices};
 use proto::codec::encode_body;
+use proto::directory::{MODES_FILE, ORDER_FILE};
 use proto::event::Event;
 use proto::people::{Actor, Level, PEOPLE, Policy};
 use proto::record::JobRecord;
-use proto::reuse::JobKey;
 use proto::reuse::observation::{DifferenceKind, FileDifference};
 use proto::reuse::trace::{TraceSummary, observations};
 use proto::reuse::untraced::{doubt, obstacle_to_tracing};
-use proto::{Collection, ContentId, GroupSpec, JobId};
+use proto::reuse::{DIFF_FILE, JobKey};
+use proto::{Collection, ContentId, GroupSpec, JobId, JobState, Manifest};
 
 use super::keys::{GroupKeys, code, manifest, submitted};
 use super::traces::read_list;
@@ -27,6 +28,8 @@ const NAMED_MAX: usize = 4;
 const COMPARED_MAX: usize = 8;
 /// The difference that is named is chosen among this many.
 const EXAMINED_MAX: usize = 100;
+/// It follows the name of a job whose own result is the cause of a miss.
+pub(super) const HAS_RESULT: &str = "; that job has made it, and has this result already";
 
 /// The jobs that the user of a submission may read. No reason mentions any other.
 pub(super) struct ReadableJobs<'a> {
@@ -80,7 +83,7 @@ pub(super) async fn explain(
         }
     }
     let why = match compared.into_iter().min_by_key(|it| it.differences.len()) {
-        Some(nearest) => nearest.describe(readable.jobs).await,
+        Some(nearest) => nearest.describe(readable.jobs, &keys.files.manifest).await,
         None => of_key(readable, keys, key).await?,
     };
     let untraced = obstacle_to_tracing(keys.spec, Choices::of(&keys.spec.env).is_untraced);
@@ -110,7 +113,7 @@ impl NearResult {
         Ok(Self { job, record, differences })
     }
 
-    async fn describe(&self, jobs: &Jobs) -> String {
+    async fn describe(&self, jobs: &Jobs, own: &Manifest) -> String {
         // Without its outputs, only the last remark is missing.
         let made = manifest(jobs, outputs(&self.record)).await.unwrap_or_default();
         let is_made = |path: &str| made.get(path).is_some() || !made.below(path).is_empty();
@@ -126,9 +129,9 @@ impl NearResult {
         };
         let others = self.differences.len() - 1;
         let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
-        let is_its_result = is_made(path) && matches!(kind, DifferenceKind::New | DifferenceKind::Listed);
-        let remark = if is_its_result { "; that job has made it, and has this result already" } else { "" };
-        format!("{path}{more} differs from job {}{how}{remark}", self.job)
+        let is_unedited = made.get(path).is_none_or(|file| own.get(path) == Some(file));
+        let remark = if is_made(path) && is_unedited && *kind != DifferenceKind::Missing { HAS_RESULT } else { "" };
+        format!("{}{more} differs from job {}{how}{remark}", for_people(path), self.job)
     }
 }
 
@@ -151,13 +154,25 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
         return Ok("no equal job has run with the cache".to_owned());
     };
     let mut cause = String::new();
+    // Such a job has no trace that says which of its files matter.
+    if record.outcome.is_some() && record.state() != JobState::Completed {
+        parts.retain(|part| part != JobKey::CODE);
+        if parts.is_empty() {
+            return Ok(format!("the last job with this command, {job}, has not succeeded"));
+        }
+    }
     if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::CODE)
         && let Ok(old) = submitted(readable.jobs, &spec).await
     {
         let (old, new) = (code(&old), code(&keys.files));
         let changed = new.files.iter().filter(|it| old.get(&it.path) != Some(it));
         let gone = old.files.iter().filter(|it| new.get(&it.path).is_none());
-        *part = format!("{part} ({})", listed(&Vec::from_iter(changed.chain(gone).map(|it| it.path.clone()))));
+        let mut paths = Vec::from_iter(changed.chain(gone).map(|it| it.path.as_str()));
+        // An edit also changes the order of the times.
+        if paths.len() > 1 {
+            paths.retain(|path| *path != ORDER_FILE);
+        }
+        *part = format!("{part} ({})", listed(&Vec::from_iter(paths.into_iter().map(for_people))));
         let unfinished = record.outcome.is_none().then(|| "has not ended".to_owned());
         cause = doubt(&record)
             .or(unfinished)
@@ -165,6 +180,19 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
             .unwrap_or_default();
     }
     Ok(format!("it differs from job {job} in {}{cause}", listed(&parts)))
+}
+
+/// Says what a file means that fnode has added to the user's directory.
+fn for_people(path: &str) -> String {
+    let text = match path {
+        ORDER_FILE => "the order of modification times",
+        MODES_FILE => "the list of file permissions",
+        ACTIVE_PACKAGES => "the list of packages in your active environment",
+        exec::environment::DESCRIPTION_FILE => "the last git tag",
+        DIFF_FILE => "the uncommitted change",
+        path => path,
+    };
+    text.to_owned()
 }
 
 fn listed(names: &[String]) -> String {

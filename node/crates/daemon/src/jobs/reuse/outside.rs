@@ -5,17 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use proto::blob::{os_path, path_text};
+use proto::blob::path_text;
 use proto::record::JobRecord;
-use proto::reuse::records;
-use proto::reuse::trace::{OutsideFact, TraceSummary};
+use proto::reuse::owner::JobOwner;
+use proto::reuse::trace::TraceSummary;
 use proto::{GroupSpec, JobId, NodeId};
+use tracer::{ChangedPath, FactCheck};
 
+use super::misses::HAS_RESULT;
 use super::traces::read_list;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::accounts::with_rights_of;
-use crate::jobs::environments::installed::{connected, home_of};
+use crate::jobs::environments::installed::{compared_directories, home_of};
+use crate::jobs::environments::node_variables;
 use crate::peer_messages::payloads::OutsideCheck;
 use crate::peer_requests::PeerCall;
 
@@ -23,11 +26,13 @@ use crate::peer_requests::PeerCall;
 const CHECK_MAX: Duration = Duration::from_secs(100);
 /// Each job checks at most this many of the newest results. Data seldom returns to an older state.
 const CHECKS_MAX: usize = 8;
+/// In the answer of a node, this follows a path that has the result of the earlier job. No path contains it.
+const OWN_RESULT: char = '\0';
 
 /// What the nodes have answered for the jobs of one group: the first path that has changed, or `None` for no answer.
 #[derive(Default)]
 pub(super) struct OutsideSurvey {
-    answers: BTreeMap<OutsideCheck, Option<Option<String>>>,
+    answers: BTreeMap<(OutsideCheck, Vec<NodeId>), Option<Option<String>>>,
     checks_left: usize,
 }
 
@@ -36,39 +41,33 @@ impl OutsideSurvey {
         self.checks_left = CHECKS_MAX;
     }
 
-    /// Why a job of `spec` could find other data than the earlier job has found.
+    /// Why a job of `spec` could find other data on these `nodes` than the earlier job has found.
     pub(super) async fn change(
         &mut self,
         jobs: &Arc<Jobs>,
-        spec: &GroupSpec,
+        (spec, nodes): (&GroupSpec, Vec<NodeId>),
         (job, record): (JobId, &JobRecord),
-    ) -> Result<Option<String>, NodeError> {
-        let Some(trace) = TraceSummary::of(record).filter(|trace| trace.outside.1 > 0) else { return Ok(None) };
+    ) -> Option<String> {
+        let trace = TraceSummary::of(record).filter(|trace| trace.outside.1 > 0)?;
         let check = OutsideCheck { facts: trace.outside, home: trace.home, user: spec.user.clone() };
-        if !self.answers.contains_key(&check) && self.checks_left > 0 {
+        // The origin's node has seen the data, also on its own disks. Another one may have an outdated copy.
+        let origin = record.counted().map(|(key, _)| key.worker).filter(|origin| nodes.contains(origin));
+        let question = (check, origin.map_or(nodes, |origin| vec![origin]));
+        if !self.answers.contains_key(&question) && self.checks_left > 0 {
             self.checks_left -= 1;
-            let nodes = checking_nodes(jobs, spec, record.counted().map(|(key, _)| key.worker)).await?;
-            let answers = join_all(nodes.into_iter().map(|node| ask(jobs, node, check.clone()))).await;
+            let answers = join_all(question.1.iter().map(|&node| ask(jobs, node, question.0.clone()))).await;
             // One node that agrees could give the same result.
-            self.answers.insert(check.clone(), answers.into_iter().flatten().min());
+            self.answers.insert(question.clone(), answers.into_iter().flatten().min());
         }
-        Ok(match self.answers.get(&check).and_then(Option::as_ref) {
-            Some(changed) => changed.as_ref().map(|path| format!("{path} differs from job {job}")),
-            None => Some(format!("no node could check the data that job {job} has read outside of its directory")),
+        let Some(Some(answer)) = self.answers.get(&question) else {
+            return Some(format!("no node could check the data that job {job} has read outside of its directory"));
+        };
+        let path = answer.as_ref()?;
+        Some(match path.strip_suffix(OWN_RESULT) {
+            Some(path) => format!("{path} differs from job {job}{HAS_RESULT}"),
+            None => format!("{path} differs from job {job}"),
         })
     }
-}
-
-/// The origin's node alone, if the new job could run there. It has seen the data, also on its own disks.
-async fn checking_nodes(jobs: &Jobs, spec: &GroupSpec, origin: Option<NodeId>) -> Result<Vec<NodeId>, NodeError> {
-    let mut spec = spec.clone();
-    // Nodes may not have looked for these paths yet. One that lacks them fails the check.
-    spec.requirement.data.clear();
-    let mut nodes = connected(jobs, Some(&spec)).await?;
-    if nodes.is_empty() {
-        nodes = connected(jobs, None).await?;
-    }
-    Ok(origin.filter(|origin| nodes.contains(origin)).map_or(nodes, |origin| vec![origin]))
 }
 
 async fn ask(jobs: &Arc<Jobs>, node: NodeId, check: OutsideCheck) -> Option<Option<String>> {
@@ -84,10 +83,12 @@ pub(crate) async fn check_here(jobs: &Arc<Jobs>, check: OutsideCheck) -> Option<
         let list = read_list(jobs, check.facts).await?;
         let jobs = jobs.clone();
         blocking(move || {
-            let home = resolved_home(&jobs, &check.user);
-            let compared =
-                with_rights_of(jobs.accounts.of(&check.user).as_ref(), || first_change(&check, &home, &list));
-            compared.flatten().map_err(|error| NodeError::Invalid(error.to_string()))
+            let owner = owner_of(&jobs, &check.user);
+            let directories = |python: &str| compared_directories(&jobs, python);
+            let mut facts = FactCheck::new(&list, check.home, owner, directories, &jobs.content_hashes);
+            let compared = with_rights_of(jobs.accounts.of(&check.user).as_ref(), || facts.first_change());
+            let changed = compared.flatten().map_err(|error| NodeError::Invalid(error.to_string()))?;
+            Ok(changed.map(answer_of))
         })
         .await
     };
@@ -95,21 +96,14 @@ pub(crate) async fn check_here(jobs: &Arc<Jobs>, check: OutsideCheck) -> Option<
     result.inspect_err(|error| tracing::info!(%error, "cannot check the data that a job has read")).ok()
 }
 
-/// A path in the origin's home may have come from `~`, so the new job's home must have the same. Blocks.
-fn first_change(check: &OutsideCheck, home: &str, list: &[u8]) -> std::io::Result<Option<String>> {
-    let mut disks = tracer::FingerprintCheck::default();
-    for fact in records::read::<OutsideFact>(list) {
-        let OutsideFact { path, fingerprint } = fact?;
-        let rest = path.strip_prefix(&check.home).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-        let own = rest.filter(|_| !check.home.is_empty() && home != check.home).map(|rest| format!("{home}{rest}"));
-        if let Some(path) = own.into_iter().chain([path]).find(|path| !disks.holds(&os_path(path), &fingerprint)) {
-            return Ok(Some(path));
-        }
-    }
-    Ok(None)
+fn answer_of(changed: ChangedPath) -> String {
+    if changed.is_own_result { format!("{}{OWN_RESULT}", changed.path) } else { changed.path }
 }
 
-/// The home of a user's jobs, as a trace names it. Blocks.
-pub(super) fn resolved_home(jobs: &Jobs, user: &str) -> String {
-    home_of(jobs, user).map(|home| path_text(&home.canonicalize().unwrap_or(home))).unwrap_or_default()
+/// The home and the name that the jobs of a user have on this node. Blocks.
+pub(super) fn owner_of(jobs: &Jobs, user: &str) -> JobOwner {
+    let home = home_of(jobs, user).map(|home| path_text(&home.canonicalize().unwrap_or(home)));
+    let mut variables = node_variables::of_user(jobs, user);
+    let name = variables.remove("USER").or_else(|| variables.remove("LOGNAME"));
+    JobOwner { home: home.unwrap_or_default(), name: name.unwrap_or_default() }
 }

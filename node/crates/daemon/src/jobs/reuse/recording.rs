@@ -6,9 +6,10 @@ use std::path::Path;
 use api::submit::Choices;
 use exec::place::ROOT;
 use exec::protocol::{Ended, JobOrder, LOG_MODE};
-use proto::blob::{FileKind, os_path, path_text};
+use proto::blob::{FileKind, path_text};
 use proto::event::Event;
 use proto::fields::{TaggedFields, UNTRACEABLE};
+use proto::reuse::dated::{RunTime, dated_paths};
 use proto::reuse::observation::{Aspect, Observation};
 use proto::reuse::records;
 use proto::reuse::trace::{ListRef, TRACE_VARIABLE, Trace, TraceEvent, TraceSummary, observations};
@@ -19,8 +20,8 @@ use proto::track::{Summary, Tracked};
 use proto::{JobState, ManifestFile};
 use rustix::fs::OFlags;
 
-use super::keys::{circumstances, manifest, submitted};
-use super::outside::resolved_home;
+use super::keys::{manifest, mentions, submitted};
+use super::outside::owner_of;
 use crate::error::NodeError;
 use crate::jobs::accounts::with_rights_of;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log, trace_path, work_dir};
@@ -49,7 +50,7 @@ pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
     {
         return;
     }
-    let mut events = vec![TraceEvent::Began(zones(jobs, run, order))];
+    let mut events = vec![TraceEvent::Prepared(zones(jobs, run, order), owner_of(jobs, &run.spec.user))];
     events.extend(order.start.env.contains_key(RESTORED_VARIABLE).then(|| TraceEvent::Doubt(CONTINUES.to_owned())));
     events.extend(inputs_of_environment(jobs, run));
     let mut bytes = Vec::new();
@@ -73,7 +74,7 @@ pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
 fn zones(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder) -> Zones {
     let env = &order.start.env;
     let mut zones = Zones::for_variables(env);
-    installed::compared_directories(jobs, &run.spec).iter().for_each(|entry| zones.ignore_python(entry));
+    zones.add_pythons(&installed::compared_directories(jobs, &run.spec.requirement.python));
     let home = &run.context.home;
     for dir in [home.dir(), &home.jobs(), &jobs.programs.exe, Path::new(&jobs.context.blobs.linked_root())] {
         zones.set(&path_text(dir), Zone::Ignored);
@@ -81,7 +82,7 @@ fn zones(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder) -> Zones {
     env.get("FNODE_SDK").into_iter().for_each(|dir| zones.set(dir, Zone::Ignored));
     home.short_paths().read_link().into_iter().for_each(|dir| zones.set(&path_text(&dir), Zone::Ignored));
     // The node may keep this home in its own directory.
-    zones.set(&resolved_home(jobs, &run.spec.user), Zone::Data);
+    zones.set(&owner_of(jobs, &run.spec.user).home, Zone::Data);
     run.spec.requirement.data.iter().for_each(|path| zones.set(path, Zone::Data));
     for root in [ROOT.to_owned(), path_text(&attempt_dir(home, run.attempt))] {
         zones.set(&root, Zone::Ignored);
@@ -168,10 +169,21 @@ async fn store_events(
     let files = submitted(jobs, &run.spec).await?;
     let outputs = manifest(jobs, collected.finished.outputs.map(|it| it.manifest)).await?;
     let mut trace = Trace::new(&files, &outputs);
-    let add = || events.for_each(|event| trace.add(event, |path| tracer::fingerprint(&os_path(path))));
+    let add = || events.for_each(|event| trace.add(event, &jobs.content_hashes));
     with_rights_of(run.user().as_ref(), add).map_err(|error| NodeError::Invalid(error.to_string()))?;
-    let (named, services) = circumstances(jobs, &run.spec, &trace.read_files()).await?;
-    let names_services = services.revisions().next().is_some();
+    if let Some(signal) = trace.signal {
+        let why = format!("has got SIG{} from outside, so it may have ended early", api::submit::signal_name(signal));
+        jobs.forbid_reuse(run.attempt.job, why).await?;
+    }
+    let time = RunTime {
+        started_unix_ms: collected.finished.started_unix_ms,
+        ended_unix_ms: collected.finished.ended_unix_ms,
+        utc_offset_s: tracer::utc_offset_s(),
+    };
+    let mut named = mentions(jobs, &run.spec, &trace.read_files(), dated_paths(&outputs, time)).await?;
+    named.variables.extend(trace.has_used_name().then_some("USER"));
+    trace.allow_own_results(named.dated.into_keys().collect());
+    let names_services = named.services.revisions().next().is_some();
     let blobs = run.context.blobs.promising();
     let put = |list: &[u8]| Ok::<ListRef, NodeError>((blobs.put_bytes(list)?, list.len() as u64));
     let [submitted, other] = trace.inside().map(|list| put(&list).map(|at| (at, files.digest(observations(&list)))));
@@ -187,9 +199,9 @@ async fn store_events(
         attempt: run.attempt,
         doubt: trace.doubt.clone().or(trace.added_ms.is_none().then(|| NO_END.to_owned())),
         inside: [submitted?, other?],
-        outside: put(&trace.outside)?,
-        home: resolved_home(jobs, &run.spec.user),
-        named: named.into_iter().map(str::to_owned).collect(),
+        outside: put(&trace.outside.take_list(&run.spec.requirement.python, named.has_times))?,
+        home: owner_of(jobs, &run.spec.user).home,
+        named: named.variables.into_iter().map(str::to_owned).collect(),
         asks_services: names_services || trace.connected.iter().any(|(_, port)| tokens.is_gateway_port(*port)),
         remarks: network.into_iter().chain(appended).collect(),
     };

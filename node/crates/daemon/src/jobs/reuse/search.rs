@@ -19,6 +19,7 @@ use super::outside::OutsideSurvey;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::environments::installed::InstalledSurvey;
+use crate::jobs::environments::node_variables::{self, VariableSurvey};
 
 /// For each [`JobKey::shelf`], the ids of the jobs that have found no result.
 const JOBS: Collection<String> = Collection::plain("reuse/jobs");
@@ -105,6 +106,7 @@ pub(super) struct ResultSearch<'a> {
     spec: &'a GroupSpec,
     readers: ReadableJobs<'a>,
     installed: InstalledSurvey,
+    variables: VariableSurvey,
     outside: OutsideSurvey,
 }
 
@@ -114,7 +116,8 @@ impl<'a> ResultSearch<'a> {
         jobs.replication.catch_up().await?;
         let readers = ReadableJobs::new(jobs, keys.spec)?;
         let installed = InstalledSurvey::default();
-        Ok(Self { jobs, keys, spec: keys.spec, readers, installed, outside: OutsideSurvey::default() })
+        let variables = VariableSurvey::default();
+        Ok(Self { jobs, keys, spec: keys.spec, readers, installed, variables, outside: OutsideSurvey::default() })
     }
 
     async fn compare(&self, key: &JobKey, record: &JobRecord) -> Likeness {
@@ -196,7 +199,7 @@ impl<'a> ResultSearch<'a> {
                 continue;
             } else if let Some(flaw) = self.flaw(other, &record).await? {
                 flaw
-            } else if let Some(change) = self.outside.change(self.jobs, self.spec, (other, &record)).await? {
+            } else if let Some(change) = self.change_on_nodes(other, &record).await? {
                 why.get_or_insert(change);
                 continue;
             } else {
@@ -207,6 +210,19 @@ impl<'a> ResultSearch<'a> {
         twins.retain(|_| !is_futile);
         let why = if let Some(why) = why { why } else { misses::explain(&self.readers, self.keys, key, &near).await? };
         Ok(Finding::Nothing { twins, why })
+    }
+
+    /// Why no node would give the new job the variables and the data that an equal job had.
+    async fn change_on_nodes(&mut self, job: JobId, record: &JobRecord) -> Result<Option<String>, NodeError> {
+        let keys = self.keys;
+        let trace = TraceSummary::of(record).filter(|trace| trace.doubt.is_none());
+        let is_named =
+            |name: &str| trace.as_ref().map_or_else(|| keys.named.contains(name), |it| it.named.contains(name));
+        Ok(match self.variables.equal_nodes(self.jobs, self.spec, record, is_named).await? {
+            Ok(nodes) => self.outside.change(self.jobs, (self.spec, nodes), (job, record)).await,
+            Err(Some(name)) => Some(format!("the variable {name} of its node or account differs from job {job}")),
+            Err(None) => Some(format!("no node could compare its variables with those of job {job}")),
+        })
     }
 
     /// What a job has done that a key does not show, or that a hit would not repeat.
@@ -237,6 +253,9 @@ impl<'a> ResultSearch<'a> {
             |trace: TraceSummary| record.counted().is_some_and(|(key, _)| key.id(job) != trace.attempt);
         if record.rival_success().is_some() || TraceSummary::of(record).is_some_and(is_of_other_copy) {
             return Ok(Some("has completed on both sides of an outage, with different outputs"));
+        }
+        if node_variables::recorded(record).is_none() {
+            return Ok(Some("has run on a release before 0.6.0, which did not record all that counts"));
         }
         if !self.installed.agrees(self.jobs, self.spec, record).await? {
             return Ok(Some("had another Python or other packages than the nodes have now"));

@@ -1,0 +1,148 @@
+//! Checks before a hit that a new job would find outside of its directory what the origin has found.
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use proto::ContentId;
+use proto::blob::{os_path, path_text};
+use proto::reuse::owner::JobOwner;
+use proto::reuse::records;
+use proto::reuse::trace::{Fingerprint, OutsideFact};
+use proto::reuse::zones::installed_directories;
+use rustix::fs::{AtFlags, CWD, StatxFlags};
+
+use crate::contents::ContentHashes;
+use crate::fingerprint::{fingerprint, listing, with_time};
+
+pub struct ChangedPath {
+    pub path: String,
+    /// Whether the origin has changed it itself, and it is still as the origin has left it.
+    pub is_own_result: bool,
+}
+
+/// Compares one list of facts with this machine.
+pub struct FactCheck<'a> {
+    list: &'a [u8],
+    origin: JobOwner,
+    /// The user of the new job.
+    owner: JobOwner,
+    /// The directories with the packages and the programs that the new job would get.
+    installed: Vec<String>,
+    hashes: &'a ContentHashes,
+    /// The directories whose entries are known to be current.
+    refreshed: HashSet<PathBuf>,
+}
+
+impl<'a> FactCheck<'a> {
+    /// `home` is that of the origin. `python_path` gives the entries of `sys.path` for a version of Python. Blocks.
+    pub fn new(
+        list: &'a [u8],
+        home: String,
+        owner: JobOwner,
+        python_path: impl FnOnce(&str) -> Vec<String>,
+        hashes: &'a ContentHashes,
+    ) -> Self {
+        let (name, entries) = match records::read(list).next() {
+            Some(Ok(OutsideFact { fingerprint: Fingerprint::Origin { user_name, python }, .. })) => {
+                (user_name, python_path(&python))
+            }
+            // A coordinator of 0.5.0 asks about a list of its release.
+            _ => (String::new(), Vec::new()),
+        };
+        let directories = entries.iter().flat_map(|entry| installed_directories(entry));
+        let installed = directories.filter_map(|(path, _)| Some(path_text(&os_path(&path).canonicalize().ok()?)));
+        let origin = JobOwner { home, name };
+        Self { list, origin, owner, installed: installed.collect(), hashes, refreshed: HashSet::new() }
+    }
+
+    /// The first path that differs. Blocks.
+    ///
+    /// # Errors
+    /// The list cannot be decoded.
+    pub fn first_change(&mut self) -> io::Result<Option<ChangedPath>> {
+        let mut facts = records::read::<OutsideFact>(self.list);
+        while let Some(fact) = facts.next().transpose()? {
+            let Some(path) = self.changed_path(&fact) else { continue };
+            let last = facts.map_while(Result::ok).filter(|later| later.path == fact.path).last();
+            let is_own_result =
+                fact.fingerprint == Fingerprint::Absent && last.is_some_and(|last| self.changed_path(&last).is_none());
+            return Ok(Some(ChangedPath { path, is_own_result }));
+        }
+        Ok(None)
+    }
+
+    fn changed_path(&mut self, OutsideFact { path, fingerprint: earlier }: &OutsideFact) -> Option<String> {
+        let own = self.origin.translate(path, &self.owner);
+        let expected = match earlier {
+            Fingerprint::Origin { .. } => return None,
+            Fingerprint::Installed { name, content } => return self.changed_installed(path, name, *content),
+            Fingerprint::Link(target) => Fingerprint::Link(self.origin.translate(target, &self.owner)),
+            _ => earlier.clone(),
+        };
+        // A link that all users have leads to the same place for all.
+        if !self.holds(&own, if own == *path { earlier } else { &expected }) {
+            return Some(own);
+        }
+        // The code may spell the origin's path out, instead of taking it from `~` or `$USER`.
+        (own != *path && self.is_visible(path) && !self.holds(path, earlier)).then(|| path.clone())
+    }
+
+    /// Whether the new job could look at a personal path of the origin.
+    fn is_visible(&self, path: &str) -> bool {
+        let root = self.origin.root_of(path).unwrap_or(path);
+        fingerprint(&os_path(root)) != Fingerprint::Absent && fingerprint(&os_path(path)) != Fingerprint::Forbidden
+    }
+
+    /// Another installation may lack a file of the origin's installer, such as `_virtualenv.py`. The lists of the packages
+    /// show all other missing files.
+    fn changed_installed(&mut self, path: &str, name: &str, content: ContentId) -> Option<String> {
+        let places = Vec::from_iter(self.installed.iter().map(|directory| format!("{directory}/{name}")));
+        let is_file = |place: &String| os_path(place).is_file();
+        let own =
+            if places.iter().any(|it| it == path) { path.to_owned() } else { places.into_iter().find(is_file)? };
+        let place = os_path(&own);
+        self.refresh(&place);
+        (self.hashes.of(&place, &fingerprint(&place), true) != Some(content)).then_some(own)
+    }
+
+    fn holds(&mut self, path: &str, earlier: &Fingerprint) -> bool {
+        let path = &os_path(path);
+        self.refresh(path);
+        match earlier {
+            Fingerprint::Unknown => false,
+            Fingerprint::Listing(_) => listing(path) == *earlier,
+            Fingerprint::DirectoryTime(_) => {
+                path.symlink_metadata().is_ok_and(|meta| with_time(path, &meta) == *earlier)
+            }
+            // Programs search many directories, and pass over both kinds alike.
+            Fingerprint::Absent | Fingerprint::Forbidden => {
+                matches!(fingerprint(path), Fingerprint::Absent | Fingerprint::Forbidden)
+            }
+            Fingerprint::Content { size, content } => {
+                let now = fingerprint(path);
+                matches!(now, Fingerprint::File { size: found, .. } if found == *size)
+                    && self.hashes.of(path, &now, false) == Some(*content)
+            }
+            _ => fingerprint(path) == *earlier,
+        }
+    }
+
+    /// NFS answers `stat` from its cache for up to a minute, although it asks its server when a job opens the file. So
+    /// this check asks the server, too.
+    fn refresh(&mut self, path: &Path) {
+        let stale: Vec<&Path> = path.ancestors().skip(1).take_while(|it| !self.refreshed.contains(*it)).collect();
+        // A client forgets the names in a directory when it learns that the directory has changed.
+        for directory in stale.into_iter().rev() {
+            ask_server(directory);
+            self.refreshed.insert(directory.to_owned());
+        }
+        ask_server(path);
+    }
+}
+
+/// Renews what a network file system has cached about `path`. The next look at the path meets any error again.
+fn ask_server(path: &Path) {
+    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_FORCE_SYNC;
+    let _ = rustix::fs::statx(CWD, path, flags, StatxFlags::BASIC_STATS);
+}
