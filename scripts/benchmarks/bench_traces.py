@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from figures import Figure, compare, number
-from harness import SLOTS, Bench, daemon_memory, seconds
+from harness import SLOTS, Bench, daemon_memory, installed_python, run, seconds
 from lab import Failed, Lab
 
 # Each program prints a number: seconds, or the peak memory of its tracer in MiB.
@@ -18,18 +18,25 @@ for _ in range(int(sys.argv[1])):
     os.stat("main.py")
 print(time.perf_counter() - began)
 """
-TRAINING = """import random, sys, time
-began = time.perf_counter()
-rows = [(x, 3 * x + 1) for x in (random.random() for _ in range(100_000))]
-weight = bias = 0.0
-for epoch in range(int(sys.argv[1])):
-    for x, y in rows:
-        error = weight * x + bias - y
-        weight -= 0.01 * error * x
-        bias -= 0.01 * error
-    if epoch % 100 == 0:
-        open("model", "w").write(repr((weight, bias)))
-print(time.perf_counter() - began)
+IMPORTS = "import torch, transformers\n"
+LOADER = """import glob, sys, numpy, torch
+class Samples(torch.utils.data.Dataset):
+    paths = sorted(glob.glob(sys.argv[1] + "/*/*.npy"))
+    def __len__(self):
+        return len(self.paths)
+    def __getitem__(self, at):
+        return torch.from_numpy(numpy.load(self.paths[at])).float() / 255
+sum(batch.mean() for batch in torch.utils.data.DataLoader(Samples(), batch_size=64))
+"""
+SAMPLES = """import os, sys, numpy
+for at in range(int(sys.argv[2])):
+    os.makedirs(f"{sys.argv[1]}/{at // 1000}", exist_ok=True)
+    numpy.save(f"{sys.argv[1]}/{at // 1000}/{at}.npy", numpy.full((3, 32, 32), at % 256, "uint8"))
+"""
+# The end of a program that prints the CPU time of its whole process, and of its tracer.
+CPU_TIME = """import time
+tracer = int(open("/proc/self/status").read().partition("TracerPid:")[2].split()[0])
+print(time.process_time() + (time.clock_gettime((~tracer << 3) | 2) if tracer else 0))
 """
 PATHS = """import os, sys
 for at in range(int(sys.argv[1])):
@@ -41,17 +48,29 @@ ROUNDS = itertools.count()
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
+    yield from libraries(bench)
     with bench.lab(1) as lab:
         calls = bench.size(100_000, 1_000)
         traced, plain = both(bench, lab, CALLS, calls, rounds=3)
         yield Figure("time that tracing adds to a call about a path", f"{number((traced - plain) / calls * 1e6)} µs")
-        traced, plain = both(bench, lab, TRAINING, bench.size(3_000, 2), rounds=1)
-        yield compare("a traced training in Python with its data in memory", traced, "without the cache", plain)
         yield search(bench, lab)
     with bench.lab(1) as lab:
         paths = bench.size(1_000_000, 1_000)
         peak = program(lab, PATHS, paths, "--cache")
         yield Figure(f"peak memory for a trace of {paths:,} paths", f"tracer {peak:.0f} MiB, daemon {daemon_memory(lab)}")
+
+
+def libraries(bench: Bench) -> Iterator[Figure]:
+    python = installed_python("training")
+    with bench.lab(1, python) as lab:
+        files = bench.size(20_000, 100)
+        run(python, "-c", SAMPLES, lab.shared, files)
+        tasks = {"`import torch, transformers`": IMPORTS, f"a job that loads {files:,} small files with a `DataLoader`": LOADER}
+        for task, code in tasks.items():
+            # The first run compiles the modules.
+            program(lab, code + CPU_TIME, lab.shared)
+            traced, plain = both(bench, lab, code + CPU_TIME, lab.shared, rounds=5)
+            yield compare(f"CPU time of {task}, with its tracer", traced, "without the cache", plain)
 
 
 def project(lab: Lab, files: dict[str, str]) -> Path:
@@ -62,13 +81,13 @@ def project(lab: Lab, files: dict[str, str]) -> Path:
     return root
 
 
-def program(lab: Lab, code: str, count: int, *options: str) -> float:
+def program(lab: Lab, code: str, argument: object, *options: str) -> float:
     root = project(lab, {"main.py": code})
-    return float(lab.run("n0", "run", *options, "--", "python3", "main.py", count, root.name, cwd=root))
+    return float(lab.run("n0", "run", *options, "--", "python3", "main.py", argument, root.name, cwd=root))
 
 
-def both(bench: Bench, lab: Lab, code: str, count: int, rounds: int) -> list[float]:
-    return bench.medians(lambda: program(lab, code, count, "--cache"), lambda: program(lab, code, count), rounds=rounds)
+def both(bench: Bench, lab: Lab, code: str, argument: object, rounds: int) -> list[float]:
+    return bench.medians(lambda: program(lab, code, argument, "--cache"), lambda: program(lab, code, argument), rounds=rounds)
 
 
 def search(bench: Bench, lab: Lab) -> Figure:
