@@ -77,6 +77,11 @@ class Anywhere:
         self.assertRegex(self.sh("true").stderr, r"checkpoint \(outputs/final/weights\) of job .* --files '!/outputs'")
         self.assertNotIn("warning", self.fnode("run", "--cpus=0.1", "--", "ls", "outputs/final").stderr)
 
+    def test_a_declared_path_names_the_results_that_it_loses(self):
+        self.write({"code": ""})
+        self.sh("mkdir -p runs; touch runs/a runs/b", "--writes=runs")
+        self.assertIn("removed runs/a and 1 more", self.sh("mkdir -p runs; touch runs/c", "--writes=runs").stderr)
+
     def test_second_versions_are_not_sent(self):
         copies = ["model.fnode-0a1b2c3d", "out.fnode-0a1b2c3d.7-2/model", "asked.fnode-0a1b2c3d"]
         self.write({**dict.fromkeys([*copies, "notes.fnode-tutorial"], ""), ".fnodeignore": "!asked.*"})

@@ -125,8 +125,8 @@ class Merge:
             if LATER_JOB in map(self._writer, [path, *self._recorded_in(path)]):
                 detours[path] = self._name_beside(path) if self.is_requested else ""
                 self._superseded += [path] * (not self.is_requested)
-            elif self._retire(path, made):
-                self._say(f"the earlier files of {path} are now in {_REPLACED}/{self._tag}")
+            else:
+                self._replace_whole(path, made)
         modes = {}
         for path, file, new in files:
             if path == listing.MODES_FILE:
@@ -316,19 +316,31 @@ class Merge:
         os.replace(place, self._place(other := self._free_name(f"{path}.before-{self._tag}", place)))
         self._note(path, f"{why}; the earlier one is now {other}")
 
-    def _retire(self, path: str, made: dict[str, str]) -> int:
-        """Moves away what earlier runs have left at a declared path. Returns the number of such files."""
+    def _replace_whole(self, path: str, made: dict[str, str]) -> None:
+        """Clears a declared path, and says what it has lost."""
+        removed: list[str] = []
+        moved = self._retire(path, made, removed)
+        if removed:
+            more = f" and {len(removed) - 1} more" if len(removed) > 1 else ""
+            remedy = "fnode job get brings the results of an earlier job back"
+            self._say(f"removed {min(removed)}{more}, because the job replaces {path} whole; {remedy}")
+        if moved:
+            self._say(f"the earlier files of {path} are now in {_REPLACED}/{self._tag}")
+
+    def _retire(self, path: str, made: dict[str, str], removed: list[str]) -> int:
+        """Adds the earlier results at a declared path to `removed`, and moves other old files. Returns their number."""
         place, kept = self._place(path), f"{_REPLACED}/{self._tag}/{path}"
         if self._obstacle(path) or self._obstacle(kept) or is_in_repository(path) or not os.path.lexists(place):
             return 0
         if _is_directory(place):
-            count = sum(self._retire(f"{path}/{name}", made) for name in os.listdir(place))
+            count = sum(self._retire(f"{path}/{name}", made, removed) for name in os.listdir(place))
             with contextlib.suppress(OSError):
                 os.rmdir(place)
             return count
         if self._writer(path) in (SAME_JOB, EARLIER_JOB):
             if path not in made:
                 os.remove(place)
+                removed.append(path)
             return 0
         old = os.lstat(place)
         if max(old.st_ctime, old.st_mtime) >= self._submitted or (path in made and _are_equal(made[path], place)):
