@@ -112,6 +112,23 @@ class Surroundings(ColleaguesCase):
                 self.assertEqual(self.compare(self.boris, line).stdout.strip(), "two")
                 change(changed, "one")
 
+    def test_a_result_that_leads_to_the_files_of_its_user_is_not_shared(self):
+        for who in self.ada, self.boris:
+            write(who.home / "own/rows", "equal")
+        self.compare(self.ada, "cat ~/own/rows > copy")
+        self.hits(self.boris, "cat ~/own/rows > copy")
+        for script in "ls ~/own/* > list; cat ~/own/rows", "ln -s ~/own data", "echo row >> ~/results":
+            self.compare(self.ada, script)
+            self.misses("USER", self.boris, script)
+
+    def test_times_count_for_commands_that_compare_them(self):
+        old, new = (write(self.ada.home / "saves" / name, name) for name in "ab")
+        for script in "cat $(ls -t ~/saves/a ~/saves/b | head -n 1)", "cat ~/saves/*; ls -rt ~/saves/*", "date -r ~/saves/a":
+            os.utime(old, (1e9, 1e9)), os.utime(new, (1.1e9, 1.1e9))
+            first = self.compare(self.ada, script).stdout
+            os.utime(old, (1.2e9, 1.2e9))
+            self.assertNotEqual(self.compare(self.ada, script).stdout, first, script)
+
     def test_random_programs_of_two_people(self):
         first = int(os.environ.get("FNODE_TEST_SEED", 1))
         count = int(os.environ.get("FNODE_TEST_PROGRAMS", 20 if tiers.IS_THOROUGH else 2))

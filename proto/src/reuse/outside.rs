@@ -1,7 +1,7 @@
 //! Turns what a job has found outside of its directory into the facts that a node checks before a hit. Shared data counts
 //! by its size, times and inode. Files of which each user or each node has a copy count by their content.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::owner::JobOwner;
 use super::records;
@@ -12,8 +12,14 @@ use crate::ContentId;
 /// Further files count like shared data, because hashing them would delay the end of the job and each hit.
 const HASHED_BYTES_MAX: u64 = 16 << 30;
 const HASHED_FILES_MAX: usize = 100_000;
-/// People edit only small files of a package or of a model. Larger ones count by its `RECORD` or by its commit.
+/// People edit only small files of a package. Larger ones count by its `RECORD`.
 pub(super) const EDITED_BYTES_MAX: u64 = 1 << 20;
+/// The same for a model, whose larger files count by its commit. A tokenizer can have 30 MB.
+const MODEL_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Commands that use modification times, each with the letters of the options that make it do so.
+const TIME_OPTIONS: [(&str, &str); 5] = [("ls", "tl"), ("cp", "u"), ("mv", "u"), ("date", "r"), ("rsync", "ur")];
+/// With more places, their roots stand for them.
+const PLACES_MAX: usize = 32;
 /// Words with which code reads a modification time.
 const TIME_WORDS: &str = "mtime ctime getmtime getctime st_mtime st_ctime st_mtime_ns st_ctime_ns mtimeMs lastModified -nt -ot -newer -mmin %Y";
 
@@ -31,6 +37,19 @@ pub trait NodeFiles {
 pub fn names_times(text: &str) -> bool {
     // Without `stat`, `%Y` is the year of a date.
     TIME_WORDS.split(' ').any(|word| has_word(text, word) && (word != "%Y" || text.contains("stat -")))
+        || text.split(['\n', ';', '|', '&', '(', '`']).any(has_time_option)
+}
+
+/// Whether one command of a shell has an option as in `ls -rt` or `cp --update`.
+fn has_time_option(command: &str) -> bool {
+    let mut words = command.split_whitespace().map(|word| word.trim_matches(['"', '\'', '[', ']', ',']));
+    let letters = words.find_map(|word| TIME_OPTIONS.iter().find(|(program, _)| word == *program));
+    letters.is_some_and(|(_, letters)| {
+        words.filter_map(|word| word.strip_prefix('-')).any(|option| match option.strip_prefix('-') {
+            Some(long) => ["update", "sort=time", "reference"].iter().any(|start| long.starts_with(start)),
+            None => option.contains(|letter| letters.contains(letter)),
+        })
+    })
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +62,8 @@ pub struct OutsideFacts {
     of_hub: BTreeMap<String, Fingerprint>,
     /// The times that count only if the code names times.
     examined: Vec<u8>,
+    /// The personal places in which the job has found or written files, such as `/home/ada/data`.
+    pub(super) places: BTreeSet<String>,
 }
 
 impl OutsideFacts {
@@ -60,6 +81,10 @@ impl OutsideFacts {
             return;
         }
         let is_of_hub = in_repository.is_some();
+        if !is_of_hub && matches!(fact.fingerprint, Fingerprint::File { .. } | Fingerprint::Listing(_)) {
+            let place = self.owner.place_of(&fact.path).filter(|_| self.places.len() < PLACES_MAX);
+            self.places.extend(place.or(self.owner.root_of(&fact.path)).map(str::to_owned));
+        }
         if let Fingerprint::File { size, .. } = fact.fingerprint
             && (is_of_hub || self.owner.root_of(&fact.path).is_some())
             && self.may_hash(size)
@@ -132,7 +157,7 @@ fn counts_beside_commit(path: &str, fingerprint: &Fingerprint, is_written: bool)
     match (path.split('/').next(), fingerprint) {
         (Some("refs"), Fingerprint::File { .. }) => true,
         (Some("refs"), Fingerprint::Absent) => path != "refs" && !is_written,
-        (Some("blobs" | "snapshots"), Fingerprint::File { size, .. }) => *size <= EDITED_BYTES_MAX,
+        (Some("blobs" | "snapshots"), Fingerprint::File { size, .. }) => *size <= MODEL_FILE_BYTES_MAX,
         (_, Fingerprint::Listing(_)) => path == "snapshots",
         _ => false,
     }

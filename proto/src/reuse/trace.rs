@@ -16,7 +16,7 @@ use crate::codec::{decode_body, encode_body};
 use crate::event::Event;
 use crate::fields::{TRACED, TaggedFields};
 use crate::record::JobRecord;
-use crate::{AttemptId, ContentId, Manifest};
+use crate::{AttemptId, ContentId, Manifest, ManifestFile};
 
 /// The variable with the path of the file that gets the events. A runner traces the jobs that have it.
 pub const TRACE_VARIABLE: &str = "FNODE_TRACE_FILE";
@@ -152,6 +152,7 @@ pub struct Trace<'a> {
     pub signal: Option<u8>,
     pub doubt: Option<String>,
     pub appended: Option<String>,
+    has_appended_to_own: bool,
     pub connected: Vec<(String, u16)>,
     /// `None` if the tracer has not seen the end.
     pub added_ms: Option<u64>,
@@ -170,6 +171,7 @@ impl<'a> Trace<'a> {
             signal: None,
             doubt: None,
             appended: None,
+            has_appended_to_own: false,
             connected: Vec::new(),
             added_ms: None,
         }
@@ -189,7 +191,10 @@ impl<'a> Trace<'a> {
             TraceEvent::Installed(fact, name) => self.outside.add_installed(fact, name, node),
             TraceEvent::Timed { fact, is_passed_over } => self.outside.add_time(&fact, is_passed_over),
             TraceEvent::Signalled(signal) => self.signal = Some(signal),
-            TraceEvent::Appended(path) => self.appended = self.appended.take().or(Some(path)),
+            TraceEvent::Appended(path) => {
+                self.has_appended_to_own |= self.outside.owner.root_of(&path).is_some();
+                self.appended = self.appended.take().or(Some(path));
+            }
             TraceEvent::Connected(address, port) => self.connected.push((address, port)),
             TraceEvent::Doubt(why) | TraceEvent::Untraceable(why) => self.doubt = self.doubt.take().or(Some(why)),
             TraceEvent::Ended { added_ms } => self.added_ms = Some(added_ms),
@@ -226,10 +231,22 @@ impl<'a> Trace<'a> {
         Manifest { files, removed: Vec::new() }
     }
 
-    /// Whether the job has put the name of its user into the path of an output, as in `runs/ada/model`.
-    #[must_use]
-    pub fn has_used_name(&self) -> bool {
-        self.outputs.files.iter().any(|file| self.outside.owner.is_named_in(&file.path))
+    /// Whether the result belongs to the job's user. That is so if the path of an output has the name, as in
+    /// `runs/ada/model`, if an output leads to the user's files or names them, or if the job has appended to one.
+    /// `read` returns the content of an output, or nothing if it is too large to search.
+    pub fn has_used_name(&self, mut read: impl FnMut(ContentId, u64) -> Vec<u8>) -> bool {
+        let OutsideFacts { owner, places, .. } = &self.outside;
+        let is_personal = |file: &ManifestFile| match &file.kind {
+            _ if owner.is_named_in(&file.path) => true,
+            FileKind::Link(target) => target.starts_with('/') && owner.root_of(target).is_some(),
+            &FileKind::File { content, size, .. } if !places.is_empty() => {
+                let bytes = read(content, size);
+                let text = String::from_utf8_lossy(&bytes);
+                places.iter().any(|place| text.contains(place.as_str()))
+            }
+            _ => false,
+        };
+        self.has_appended_to_own || self.outputs.files.iter().any(is_personal)
     }
 
     /// Lets a later job have the results at these [dated](super::dated) paths. It must not have edited them, because a

@@ -37,7 +37,7 @@ const TOKENS: &str = "WANDB_API_KEY HF_TOKEN HUGGING_FACE_HUB_TOKEN HUGGINGFACE_
     MLFLOW_TRACKING_PASSWORD DAGSHUB_USER_TOKEN KAGGLE_USERNAME KAGGLE_KEY";
 /// Words with which code gets the value of a variable without its name. A node sets the threads from `--cpus`.
 const OTHER_NAMES: [(&str, &str); 2] =
-    [("USER", "getuser getlogin getpwuid whoami logname"), ("FNODE_JOB_CPUS", "OMP_NUM_THREADS")];
+    [("USER", "getuser getlogin getpwuid whoami logname user.name user.email"), ("FNODE_JOB_CPUS", "OMP_NUM_THREADS")];
 
 /// The variables that count only if the code names them.
 fn optional() -> impl Iterator<Item = &'static str> {

@@ -19,7 +19,7 @@ use crate::selection::ReadText;
 const OF_MACHINE: &str = "PATH HOME USER USERNAME LOGNAME SHELL SHLVL PWD OLDPWD TMPDIR TMP TEMP TERM TERM_ COLORTERM \
     COLUMNS LINES LANG LC_ DISPLAY HOSTNAME EDITOR VISUAL BROWSER PAGER LESS MAIL TMUX TMUX_ CI NO_COLOR \
     CONTAINER SESSION_MANAGER DESKTOP_SESSION COMMAND_MODE HTTP_PROXY HTTPS_PROXY NO_PROXY VIRTUAL_ENV LD_ XDG_ SSH_ \
-    CONDA_ SLURM_ SBATCH_ CUDA_HOME CUDA_VISIBLE_DEVICES HF_HOME TORCH_HOME NCCL_VERSION WANDB_SERVICE PYTHONUNBUFFERED \
+    CONDA_ SLURM_ SBATCH_ CUDA_HOME CUDA_VISIBLE_DEVICES NCCL_VERSION WANDB_SERVICE PYTHONUNBUFFERED \
     FOUNDATIONS_ FNODE_ OS PUBLIC USERPROFILE APPDATA LOCALAPPDATA NUMBER_OF_PROCESSORS PROCESSOR_";
 /// Variables that a node sets for the resources of one job. If that job submits another one, they do not fit.
 const OF_NODE: &str = "OMP_NUM_THREADS NUMBA_NUM_THREADS RAYON_NUM_THREADS POLARS_MAX_THREADS LOKY_MAX_CPU_COUNT \
@@ -33,9 +33,10 @@ const OF_LIBRARIES: &str = "PYTHONPATH PYTHONHASHSEED OMP_ KMP_ MKL_ OPENBLAS_ N
     PYTORCH_ TORCH_ TORCHDYNAMO_ TORCHINDUCTOR_ TRITON_ ACCELERATE_ DS_ NVTE_ VLLM_ JAX_ XLA_ TF_DETERMINISTIC_OPS TF_CUDNN_ \
     TF_ENABLE_ TF_USE_ TF_XLA_ TF_FORCE_ TF_NUM_ TF_CPP_ KERAS_BACKEND MUJOCO_GL PYOPENGL_PLATFORM TOKENIZERS_PARALLELISM \
     DVC_NO_ANALYTICS YOLO_OFFLINE DO_NOT_TRACK HF_HUB_DISABLE_TELEMETRY WANDB_ HYDRA_ MPLBACKEND HF_HUB_OFFLINE \
-    HF_DATASETS_OFFLINE TRANSFORMERS_OFFLINE";
-/// These names are ordinary words of programs, so they count only in capitals.
-const IN_CAPITALS: &str = "LANGUAGE TZ";
+    HF_DATASETS_OFFLINE TRANSFORMERS_OFFLINE NLTK_DATA SCIKIT_LEARN_DATA SEABORN_DATA TFDS_DATA_DIR GENSIM_DATA_DIR \
+    D4RL_DATASET_DIR DETECTRON2_DATASETS";
+/// These are ordinary words of programs, or are set on many machines. So they count only if code has them in capitals.
+const IN_CAPITALS: &str = "LANGUAGE TZ HF_HOME TORCH_HOME";
 /// Most files with these endings are data. Their lines with a `$` are searched if they are small.
 const OF_SETTINGS: [&str; 4] = ["json", "jsonnet", "gin", "conf"];
 const SETTINGS_BYTES_MAX: u64 = 64 << 10;
@@ -91,7 +92,8 @@ impl VariableSearch {
         let mut missing = self.names.clone();
         missing.retain(|name| !job.env.contains_key(name) && job.secrets.iter().all(|it| secret_parts(it).0 != name));
         missing.retain(|name| {
-            is_named(name, &mentioned) || is_listed(OF_LIBRARIES, name) || (is_build && is_listed(OF_MAKE, name))
+            let is_of_library = is_listed(OF_LIBRARIES, name) && !is_listed(IN_CAPITALS, name);
+            is_named(name, &mentioned) || is_of_library || (is_build && is_listed(OF_MAKE, name))
         });
         missing
     }

@@ -37,6 +37,9 @@ const LISTS: [&str; 3] = ["trace/submitted", "trace/other", "trace/outside"];
 /// A job learns of `--no-trace` if tracing has cost it this time, and this part of its run time.
 const NOTICEABLE_MS: u64 = 2_000;
 const NOTICEABLE_SHARE: u64 = 10;
+/// Limits of the search for the user's own paths in outputs. Lists of files are smaller, and models have none.
+const SEARCHED_FILE_MAX: u64 = 32 << 20;
+const SEARCHED_BYTES_MAX: u64 = 256 << 20;
 const NO_END: &str = "has no complete trace";
 const CONTINUES: &str = "has continued an earlier attempt";
 
@@ -181,7 +184,13 @@ async fn store_events(
         utc_offset_s: tracer::utc_offset_s(),
     };
     let mut named = mentions(jobs, &run.spec, &trace.read_files(), dated_paths(&outputs, time)).await?;
-    named.variables.extend(trace.has_used_name().then_some("USER"));
+    let mut room = SEARCHED_BYTES_MAX;
+    let read = |content, size: u64| {
+        let Some(left) = room.checked_sub(size).filter(|_| size <= SEARCHED_FILE_MAX) else { return Vec::new() };
+        room = left;
+        run.context.blobs.read_small(content, size).unwrap_or_default()
+    };
+    named.variables.extend(trace.has_used_name(read).then_some("USER"));
     trace.allow_own_results(named.dated.into_keys().collect());
     let names_services = named.services.revisions().next().is_some();
     let blobs = run.context.blobs.promising();
