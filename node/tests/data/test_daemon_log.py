@@ -52,6 +52,6 @@ class DaemonLog(unittest.TestCase):
         (blob,) = (it for it in (self.lab.home("b") / "blobs/blobs").glob("??/*") if it.stat().st_size == 999999)
         blob.unlink()
         self.lab.restart("a")
-        until(lambda: "completed" in self.lab.run("a", "jobs", "--project", "p"))
+        until(lambda: "completed" in self.lab.call("a", "jobs", "--project", "p").stdout)
         self.assertRaisesRegex(Exception, "no node", self.lab.run, "a", "job", "get", "model", "--to", self.lab.base / "got")
         until(lambda: "a transfer has failed peers=" in self.log.read_text())
