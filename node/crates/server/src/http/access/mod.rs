@@ -63,6 +63,7 @@ mod tests {
         let paths: Vec<&str> = for_readers.filter(|route| route.method != "GET").map(|route| route.path).collect();
         // None of them starts a job. `services/entrypoints.rs` checks the calls that would.
         let expected = [
+            "/blob-reads",
             "/search",
             "/curves",
             "/page/links",
@@ -73,6 +74,7 @@ mod tests {
             "/datasets/{reference}/uses",
             "/models/{reference}/copies",
             "/models/{reference}/uses",
+            "/origins",
         ];
         assert_eq!(paths, expected);
     }
