@@ -74,7 +74,8 @@ impl TouchedPaths {
     }
 
     /// The entries of `files` that may have changed, in their order.
-    pub(super) fn among<'a>(&self, files: &'a Manifest) -> Vec<&'a ManifestFile> {
+    #[must_use]
+    pub fn among<'a>(&self, files: &'a Manifest) -> Vec<&'a ManifestFile> {
         if self.is_replaced("") {
             return files.files.iter().collect();
         }
@@ -116,19 +117,19 @@ pub(super) struct Watches(Arc<Mutex<WatchTable>>);
 #[derive(Default)]
 struct WatchTable {
     /// `None` before the first tree, and after events were lost.
-    queues: Option<Queues>,
+    queues: Option<EventQueues>,
     /// A tree that is missing here counts as touched everywhere.
     trees: HashMap<u64, TouchedPaths>,
     last_tree: u64,
 }
 
-struct Queues {
-    names: Queue,
-    uses: Queue,
+struct EventQueues {
+    names: EventQueue,
+    uses: EventQueue,
     watches_max: usize,
 }
 
-struct Queue {
+struct EventQueue {
     file: OwnedFd,
     is_for_names: bool,
     /// The tree and the path of each watch.
@@ -149,7 +150,7 @@ impl Watches {
         let mut table = lock(&self.0);
         table.read_events();
         if table.queues.is_none() {
-            let opened = Queues::open().inspect_err(|error| tracing::debug!(%error, "cannot watch directories"));
+            let opened = EventQueues::open().inspect_err(|error| tracing::debug!(%error, "cannot watch directories"));
             table.queues = opened.ok();
         }
         table.queues.as_ref().filter(|queues| queues.len() + entries <= queues.watches_max)?;
@@ -202,7 +203,13 @@ impl TreeWatch {
         }
     }
 
-    fn add(&self, root: &Path, path: &str, events: WatchFlags, queue: impl FnOnce(&mut Queues) -> &mut Queue) {
+    fn add(
+        &self,
+        root: &Path,
+        path: &str,
+        events: WatchFlags,
+        queue: impl FnOnce(&mut EventQueues) -> &mut EventQueue,
+    ) {
         let WatchTable { queues, trees, .. } = &mut *lock(&self.all.0);
         let Some(queues) = queues.as_mut().filter(|_| trees.contains_key(&self.tree)) else { return };
         let has_room = queues.len() < queues.watches_max;
@@ -251,10 +258,10 @@ impl WatchTable {
     }
 }
 
-impl Queues {
+impl EventQueues {
     fn open() -> io::Result<Self> {
         let limit: usize = std::fs::read_to_string(LIMIT_FILE)?.trim().parse().map_err(io::Error::other)?;
-        Ok(Self { names: Queue::open(true)?, uses: Queue::open(false)?, watches_max: limit / LIMIT_PART })
+        Ok(Self { names: EventQueue::open(true)?, uses: EventQueue::open(false)?, watches_max: limit / LIMIT_PART })
     }
 
     fn len(&self) -> usize {
@@ -262,7 +269,7 @@ impl Queues {
     }
 }
 
-impl Queue {
+impl EventQueue {
     fn open(is_for_names: bool) -> io::Result<Self> {
         let file = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
         Ok(Self { file, is_for_names, watched: HashMap::new() })

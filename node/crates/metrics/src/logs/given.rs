@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use job_files::{JobDirectory, RewriteWatch};
@@ -82,7 +83,7 @@ fn sources(places: &LogPlaces<'_>, log: &LogFile, has_size: impl Fn(u64) -> bool
             }
     };
     let given = (places.start_files)().unwrap_or_default();
-    given.files.iter().filter(is_source).filter_map(content).take(SOURCES_MAX).collect()
+    (places.touched_among)(&given).into_iter().filter(is_source).filter_map(content).take(SOURCES_MAX).collect()
 }
 
 /// Whether a log only repeats one that the job got.
@@ -109,21 +110,31 @@ fn name_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-impl GivenFiles {
-    /// Begins to watch the submitted logs in `dir` that are nearest to its top.
-    pub(super) fn watch(&mut self, dir: &Path, submitted: &Manifest) {
+/// The jobs of an array share one look at their files.
+fn logs_to_watch(submitted: &Arc<Manifest>) -> Vec<String> {
+    static LAST: Mutex<(Weak<Manifest>, Vec<String>)> = Mutex::new((Weak::new(), Vec::new()));
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if !last.0.ptr_eq(&Arc::downgrade(submitted)) {
+        let has_word = |path: String| LOG_WORDS.iter().any(|word| path.contains(word));
         let is_log = |file: &&ManifestFile| {
             matches!(format_of(name_of(&file.path)), Some(LogFormat::Table | LogFormat::Json))
-                && (!file.path.ends_with(".txt")
-                    || LOG_WORDS.iter().any(|word| file.path.to_lowercase().contains(word)))
+                && (!file.path.ends_with(".txt") || has_word(file.path.to_lowercase()))
                 && content(file).is_some_and(|(_, size)| size > 0)
         };
         let mut logs = Vec::from_iter(submitted.files.iter().filter(is_log).map(|file| file.path.as_str()));
         logs.sort_by_cached_key(|path| (path.ends_with(".txt"), path.matches('/').count()));
-        for path in logs.into_iter().take(WATCHED_MAX) {
+        *last = (Arc::downgrade(submitted), logs.into_iter().take(WATCHED_MAX).map(str::to_owned).collect());
+    }
+    last.1.clone()
+}
+
+impl GivenFiles {
+    /// Begins to watch the submitted logs in `dir` that are nearest to its top.
+    pub(super) fn watch(&mut self, dir: &Path, submitted: &Arc<Manifest>) {
+        for path in logs_to_watch(submitted) {
             // Without a watch, the other signs decide.
-            let file = JobDirectory::open(dir).and_then(|dir| dir.read(&os_path(path))).ok();
-            self.watches.extend(file.and_then(RewriteWatch::begin).map(|watch| (path.to_owned(), watch)));
+            let file = JobDirectory::open(dir).and_then(|dir| dir.read(&os_path(&path))).ok();
+            self.watches.extend(file.and_then(RewriteWatch::begin).map(|watch| (path, watch)));
         }
     }
 

@@ -23,7 +23,7 @@ use std::time::Instant;
 
 use job_files::JobDirectory;
 use proto::version::Pattern;
-use proto::{ContentId, Manifest};
+use proto::{ContentId, Manifest, ManifestFile};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -74,6 +74,8 @@ pub struct LogPlaces<'a> {
     pub is_restored: &'a dyn Fn(&str) -> bool,
     /// The files that the job has found in the first of the `roots`.
     pub start_files: &'a dyn Fn() -> Option<Arc<Manifest>>,
+    /// Those of them that it may have opened, moved or changed.
+    pub touched_among: &'a dyn Fn(&Manifest) -> Vec<&ManifestFile>,
     /// The content of one of them, by its hash and its size.
     pub read_given: &'a dyn Fn(ContentId, u64) -> Option<Vec<u8>>,
 }
@@ -153,7 +155,7 @@ pub struct LogImporter {
 
 impl LogImporter {
     /// Call it before the job starts in `dir`. It then tells a log that is written anew from one that is appended to.
-    pub fn watch_submitted(&mut self, dir: &Path, submitted: &Manifest) {
+    pub fn watch_submitted(&mut self, dir: &Path, submitted: &Arc<Manifest>) {
         self.given.watch(dir, submitted);
     }
 

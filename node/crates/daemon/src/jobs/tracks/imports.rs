@@ -169,6 +169,7 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
         is_given: &is_given,
         is_restored: &is_restored,
         start_files: &found,
+        touched_among: &|files| run.context.blobs.touched_paths(&roots[0].1).among(files),
         read_given: &|content, size| run.context.blobs.read_small(content, size).ok(),
     };
     let result = imports.importer.import(&places, reason);
