@@ -206,3 +206,10 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.write({"job.sh": "#!/bin/sh\necho train --lr 0.1\n"})
         self.assertNotIn("never reads", self.fnode("submit", "--name=fixed", "--sbatch", "job.sh").stderr)
         self.assertIn("so --lr has no effect", self.fnode("job", "rerun", "fixed", "--", "--lr", "0.5").stderr)
+
+    def test_a_new_array_names_a_checkpoint_that_no_pattern_can_leave_out(self):
+        self.write({"code": ""})
+        self.sh("echo $FNODE_JOB_ID > 'runs/epoch[1].ckpt'", "--checkpoint=runs")
+        self.fnode("submit", "--name=with-brackets", "--wait", "--", "true")
+        said = self.fnode("job", "rerun", "with-brackets", "--array=1").stderr
+        self.assertIn("each job still gets the checkpoint runs/epoch[1].ckpt", said)

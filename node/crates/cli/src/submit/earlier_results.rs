@@ -38,11 +38,27 @@ pub(super) async fn apply(
 /// For earlier work that becomes an array, and keeps its files. Returns the values of `--files` that leave the
 /// checkpoints of other jobs out of them.
 pub(super) async fn of_new_array(client: &mut Client, job: &SubmitRequest) -> Vec<String> {
-    let Some(all) = super::stored::manifest(client, &job.bundle).await else { return Vec::new() };
+    const REMEDY: &str = "to leave that out, give the directory anew";
+    let mut messages = Messages::default();
+    let Some(all) = super::stored::manifest(client, &job.bundle).await else {
+        if !job.bundle.is_empty() {
+            let cause = "this node lacks the earlier files, so each job may get a checkpoint among them";
+            messages.warn([format!("{cause}; {REMEDY}")]);
+        }
+        return Vec::new();
+    };
     let mut files = all.clone();
-    Messages::default().warn(apply_to(client, &mut files, FetchedResults::default(), job, true).await);
-    let left_out = all.files.iter().filter(|file| files.get(&file.path).is_none());
-    left_out.map(|file| format!("!/{}", file.path)).collect()
+    messages.warn(apply_to(client, &mut files, FetchedResults::default(), job, true).await);
+    let mut patterns = Vec::new();
+    for path in all.files.iter().map(|file| &file.path).filter(|path| files.get(path).is_none()) {
+        // A pattern would read these characters as wildcards, and miss the file.
+        if path.contains(['*', '?', '[', '\\']) {
+            messages.warn([format!("each job still gets the checkpoint {path}; {REMEDY}")]);
+        } else {
+            patterns.push(format!("!/{path}"));
+        }
+    }
+    patterns
 }
 
 async fn apply_to(

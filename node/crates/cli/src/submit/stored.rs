@@ -1,5 +1,5 @@
-//! Reads files that the cluster has stored, for the messages and the variables of a preparation. A function returns
-//! `None` if no node has a file, or the user may not read it.
+//! Reads stored files, for the messages and the variables of a preparation. A function returns `None` if this node has
+//! no copy of a file, or the user may not read it. The caller must then say what it could not check.
 
 use std::collections::BTreeMap;
 

@@ -146,8 +146,13 @@ pub(super) async fn name_kept(client: &mut Client, dir: Option<&Path>, job: &Sub
     if given.has("cpus memory gpus nodes array signal") {
         say("fnode: warning: the script keeps its earlier SLURM_* variables; for new ones, give it with --sbatch");
     }
-    let Some(files) = stored::manifest(client, &job.bundle).await else { return };
-    let Some(old) = stored::text(client, &files, script).await else { return };
+    let files = stored::manifest(client, &job.bundle).await.unwrap_or_default();
+    let Some(old) = stored::text(client, &files, script).await else {
+        return say(&format!(
+            "fnode: warning: this node lacks the earlier {script}, so it cannot be compared; if you have changed its \
+             #SBATCH lines, give it anew with --sbatch"
+        ));
+    };
     let new = dir.map_or_else(|| old.clone(), |dir| super::desk::read(&dir.join(script)));
     if let Some(warning) = unread_arguments(&new, &job.command[BATCH_COMMAND.len() + 1..]) {
         say(&format!("fnode: warning: {warning}"));

@@ -12,7 +12,7 @@ use crate::spawn;
 /// The files that wait for another job may take the room of a node divided by this.
 const SPARE_PART: u64 = 10;
 
-/// The directories of short jobs share one thread and one search for open files. They gather up to this number and time,
+/// The directories of short jobs share one thread and one search for processes. They gather up to this number and time,
 /// or until they are worth passing on.
 const GATHER_MAX: usize = 16;
 const GATHER_FOR: Duration = Duration::from_secs(1);
