@@ -86,7 +86,7 @@ if TYPE_CHECKING:
     from ._tracking.syncable_directory import SyncableDirectory, create_syncable_directory, set_tensorboard_logdir
     from .parameters.generate_random_parameters import generate_random_parameters
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 # The public names of each module. A module is imported when one of its names is used for the first time. Short jobs are
 # frequent, and would otherwise spend most of their time with imports.

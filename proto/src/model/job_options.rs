@@ -38,7 +38,7 @@ pub struct Resume {
 }
 
 macro_rules! options {
-    ($($(#[$doc:meta])* $name:ident: $type:ty => $feature:ident,)*) => {
+    ($($(#[$doc:meta])* $name:ident: $type:ty $(=> $feature:ident)?,)*) => {
         /// Change them with [`GroupSpec::edit_options`]. The name of a field is its stored key, and never changes.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct JobOptions {
@@ -59,7 +59,7 @@ macro_rules! options {
             }
 
             fn features(&self) -> Vec<(Feature, bool)> {
-                vec![$((Feature::$feature, self.$name.is_some())),*]
+                vec![$($((Feature::$feature, self.$name.is_some()),)?)*]
             }
         }
     };
