@@ -5,12 +5,19 @@ use std::path::Path;
 use serde::Deserialize;
 
 const NAME: &str = "fnode.toml";
+const EXAMPLES: &str = "write cache = true, cache = false or project = \"NAME\", and lists as withhold = [\"NAME\"]";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProjectFile {
     pub project: Option<String>,
     pub cache: bool,
+    /// Names and patterns of the variables whose values the readers of a job may see.
+    pub variables: Vec<String>,
+    /// Names and patterns of the variables that no job gets.
+    pub withhold: Vec<String>,
+    /// Patterns of private files that the readers of a job may fetch.
+    pub shared: Vec<String>,
 }
 
 /// Reads the file in `dir`, or else the nearest one above it in the same repository.
@@ -26,8 +33,7 @@ pub fn read(dir: &Path) -> Result<ProjectFile, String> {
     let bytes =
         std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}; make it readable", path.display()))?;
     let text = proto::text::decode(&bytes).map_err(|error| error.to_string());
-    let refuse =
-        |cause| format!("{}: {cause}; write cache = true, cache = false or project = \"NAME\"", path.display());
+    let refuse = |cause| format!("{}: {cause}; {EXAMPLES}", path.display());
     let file: ProjectFile = text
         .and_then(|text| toml::from_str(&text).map_err(|error| error.message().replace('\n', ", ")))
         .map_err(refuse)?;
