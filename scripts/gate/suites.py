@@ -54,7 +54,7 @@ SLOW_MODULES = """
 """.split()
 # These need no node, but are too slow for the quick run.
 GATE_MODULES = ("test_cache_cases", "test_notebook")
-NEWEST_RELEASE = "2df1418"
+NEWEST_RELEASE = "1348ae1"
 WEB = "node/web/"
 
 

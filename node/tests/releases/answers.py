@@ -1,13 +1,14 @@
 """Asks a node for everything that it stores, and compares the answers with those of a release.
 
-A question is a path of the HTTP API, or a command that starts with `fnode`.
+A question is a path of the HTTP API, or a command that starts with `fnode`. A path may end with the caller's project,
+as in `/datasets/flowers@v1#project=vision`.
 """
 
 import hashlib
 import json
 from urllib.parse import quote
 
-from node.tests.releases.nodes import API, FIFTH, FIRST, FOURTH, SECOND, THIRD, lab
+from node.tests.releases.nodes import API, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, lab
 
 ALL_JOBS = "/jobs?all=true&parts=true&record=1"
 MLFLOW = "/api/2.0/mlflow"
@@ -53,6 +54,8 @@ def record(nodes, release):
         get("/pipelines/declared")
     if release not in (FIRST, SECOND, THIRD, FOURTH, FIFTH):
         get("/queue-policy")
+    if release not in (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH):
+        read_names_of_projects(get)
     return recorded
 
 
@@ -130,6 +133,14 @@ def read_documents(get):
     for version in ("datasets/numbers@v1", "datasets/numbers@clean", "models/classifier@champion"):
         get(f"/{version}")
         read_blobs(get, get(f"/{version}/files"))
+
+
+def read_names_of_projects(get):
+    for path in ("journals/default", "journals/vision%2Ftuning", "pools/rented"):
+        get(f"/{path}")
+    for version in ("datasets/flowers@v1", "models/petals@champion"):
+        get(f"/{version}#project=vision")
+        read_blobs(get, get(f"/{version}/files#project=vision"))
 
 
 def read_mlflow(get):

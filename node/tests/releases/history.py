@@ -7,7 +7,7 @@ paused, the service and the workspace are stopped, and the webhook belongs to a 
 import json
 import subprocess
 
-from node.tests.releases.nodes import API, FIFTH, FIRST, FOURTH, SECOND, THIRD, until
+from node.tests.releases.nodes import API, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, until
 
 TRAIN = """
 import os
@@ -119,6 +119,9 @@ def before_snapshot(nodes, release):
             feature(nodes)
     if release not in (FIRST, SECOND, THIRD, FOURTH, FIFTH):
         for feature in (traced, levers):
+            feature(nodes)
+    if release not in (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH):
+        for feature in (passed_variables, ignored_file, names_of_a_project, moved_job, pool_with_variable):
             feature(nodes)
 
 
@@ -350,6 +353,64 @@ def levers(nodes):
     nodes.run("a", "job", "edit", waiting, "--name", "resized")
     nodes.reached("a", waiting, "completed")
     nodes.run("a", "policy", "set", "--max-timeout", "30d")
+
+
+def passed_variables(nodes):
+    """The script names the first two variables, so they are passed. The third one looks like a credential."""
+    shell = {"BATCH_SIZE": "64", "SPLIT": "validation", "MAX_TOKENS": "512"}
+    nodes.write("settings.sh", 'echo "$BATCH_SIZE $SPLIT $MAX_TOKENS $MODE"\n')
+    nodes.environment.update(shell)
+    nodes.run("a", "submit", "--name", "variables", "--env", "MODE=slow", "--wait", "--", "sh", "settings.sh")
+    for name in shell:
+        del nodes.environment[name]
+    nodes.run("a", "secret", "set", "SHARED_NAME", input="of-the-node")
+    token = nodes.json("a", "token", "create", "mine", "--secrets")["token"]
+    nodes.environment["FNODE_TOKEN"] = nodes.json("a", "token", "create", "second", "--user", "reader", "--secrets")[
+        "token"
+    ]
+    nodes.run("a", "secret", "set", "SHARED_NAME", input="of-the-reader")
+    nodes.submit("a", 'echo "${#SHARED_NAME}"', "--name", "personal", "--secret", "SHARED_NAME", "--wait")
+    nodes.environment["FNODE_TOKEN"] = token
+    nodes.run("a", "secret", "set", "OWNERS_KEY", input="of-the-owner")
+    del nodes.environment["FNODE_TOKEN"]
+
+
+def ignored_file(nodes):
+    """Git ignores `.env`, and only its owner may read `key.pem`. Later jobs have neither."""
+    files = {".gitignore": ".env\n", ".env": "PASSWORD=ignored-by-git\n", "key.pem": "only-for-its-owner\n"}
+    for name, text in files.items():
+        nodes.write(name, text)
+    (nodes.project / "key.pem").chmod(0o600)
+    nodes.submit("a", "cat .env key.pem | wc -c | tee size.txt", "--name", "dotenv", "--wait")
+    for name in files:
+        (nodes.project / name).unlink()
+
+
+def names_of_a_project(nodes):
+    """The project `vision` has a dataset and a model. Those of `versions` and all studies have no project."""
+    nodes.write("fnode.toml", 'project = "vision"\n')
+    nodes.write("flowers/rose.csv", "rose,1\n")
+    nodes.run("a", "dataset", "add", "flowers", "flowers")
+    options = ["--name", "gardener", "--dataset", "flowers", "--dataset", "numbers@v1", "--wait"]
+    job = nodes.submit("a", "cat datasets/*/* > petals.txt", *options)
+    nodes.run("a", "model", "add", "petals", "--from-job", job, "petals.txt", "--alias", "champion")
+    (nodes.project / "fnode.toml").unlink()
+    for journal in ("default", "vision%2Ftuning"):
+        entries = [json.dumps({"op_code": 0, "worker_id": "first", "study_name": "demo", "directions": [1]})]
+        nodes.ask("a", f"{API}/journals/{journal}", {"after": "", "id": "first", "entries": entries})
+
+
+def moved_job(nodes):
+    job = nodes.submit("a", "true", "--name", "moved", "--params", '{"rate": 0.1}', "--wait")
+    nodes.run("a", "job", "edit", job, "--project", "vision")
+
+
+def pool_with_variable(nodes):
+    commands = ["--start", "true", "--list", "true", "--stop", "true"]
+    nodes.run(
+        "a", "pool", "add", "rented", *commands, "--time", "1h", "--max-nodes", "1", "--env", "HF_TOKEN=of-the-pool"
+    )
+    nodes.run("a", "pool", "pause", "rented")
 
 
 def erasure(nodes):

@@ -11,13 +11,14 @@ ROOT = HERE.parents[2]
 from testing import lab  # noqa: E402
 from testing.lab import until  # noqa: E402
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = RELEASES = (
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = RELEASES = (
     "f45136d",
     "01e73e6",
     "7bb5898",
     "0f0d214",
     "7c58d3c",
     "2df1418",
+    "1348ae1",
 )
 API = "/api/fnode/v1"
 PATIENCE_S = 300
@@ -60,6 +61,9 @@ class Nodes(lab.Lab):
         """Returns the status and the bytes of the response. A body that is not bytes is sent as JSON."""
         api = self.api(node)
         headers = {"Authorization": f"Bearer {api['token']}", "Content-Type": "application/json"}
+        path, _, context = path.partition("#")
+        if context:
+            headers["fnode-context"] = context
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         request = urllib.request.Request(f"http://{api['addr']}{path}", data, headers, method=method)
         try:

@@ -109,9 +109,8 @@ def main():
     if given.what == "names":
         return record_names(given.release, program)
     unshare = ["unshare", "--map-root-user", "--mount", "--uts", "--net", "sh", "-ec", ANONYMOUS, "sh", program]
-    os.execvp(
-        "unshare", [*unshare, sys.executable, "-B", "-m", "node.tests.releases.record", *sys.argv[1:], "--inside"]
-    )
+    python = [f"PYTHONPATH={ROOT / 'scripts'}", sys.executable, "-B", "-m", "node.tests.releases.record"]
+    os.execvp("unshare", [*unshare, *python, *sys.argv[1:], "--inside"])
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from node.tests.releases.nodes import (
     FOURTH,
     HERE,
     SECOND,
+    SEVENTH,
     SIXTH,
     THIRD,
     Nodes,
@@ -189,6 +190,17 @@ class SixthRelease(ThirdRelease):
     release = SIXTH
 
 
+class SeventhRelease(ThirdRelease):
+    release = SEVENTH
+
+    @staticmethod
+    def corrected(answer):
+        """Only the user who has recorded the directory sees this personal secret."""
+        if "OWNERS_KEY@owner" in answer.get("names", []):
+            answer["names"].remove("OWNERS_KEY@owner")
+        return answer
+
+
 class BackupOfRelease:
     """Node `a` is restored from the backup that the release has made of its data directory."""
 
@@ -224,4 +236,8 @@ class BackupOfFifthRelease(BackupOfRelease, FifthRelease):
 
 
 class BackupOfSixthRelease(BackupOfRelease, SixthRelease):
+    pass
+
+
+class BackupOfSeventhRelease(BackupOfRelease, SeventhRelease):
     pass

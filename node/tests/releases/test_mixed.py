@@ -7,7 +7,19 @@ import unittest
 import pytest
 
 from node.tests.releases.history import PIPELINE, SWEEP
-from node.tests.releases.nodes import FIFTH, FIRST, FOURTH, ROOT, SECOND, SIXTH, THIRD, Nodes, current_program, until
+from node.tests.releases.nodes import (
+    FIFTH,
+    FIRST,
+    FOURTH,
+    ROOT,
+    SECOND,
+    SEVENTH,
+    SIXTH,
+    THIRD,
+    Nodes,
+    current_program,
+    until,
+)
 
 
 class MixedCluster(unittest.TestCase):
@@ -94,13 +106,13 @@ class MixedCluster(unittest.TestCase):
 @pytest.mark.thorough
 class NewestRelease(MixedCluster):
     def test_the_newest_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
-        self.check_pipelines_and_sweeps_with(SIXTH)
+        self.check_pipelines_and_sweeps_with(SEVENTH)
 
     def test_files_travel_to_and_from_the_newest_release(self):
-        self.check_files_travel_with(SIXTH)
+        self.check_files_travel_with(SEVENTH)
 
     def test_a_job_runs_on_while_a_cluster_of_the_newest_release_is_upgraded(self):
-        self.check_upgrade_from(SIXTH)
+        self.check_upgrade_from(SEVENTH)
 
 
 @pytest.mark.packaging
@@ -170,3 +182,12 @@ class EarlierReleases(MixedCluster):
 
     def test_a_job_runs_on_while_a_cluster_of_the_fifth_release_is_upgraded(self):
         self.check_upgrade_from(FIFTH)
+
+    def test_the_sixth_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.check_pipelines_and_sweeps_with(SIXTH)
+
+    def test_files_travel_to_and_from_the_sixth_release(self):
+        self.check_files_travel_with(SIXTH)
+
+    def test_a_job_runs_on_while_a_cluster_of_the_sixth_release_is_upgraded(self):
+        self.check_upgrade_from(SIXTH)
