@@ -26,6 +26,7 @@ pub mod pipeline;
 pub mod results;
 pub mod reuse;
 pub mod schedule;
+pub mod scope;
 pub mod sweep;
 #[cfg(test)]
 mod test_support;

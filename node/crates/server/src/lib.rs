@@ -43,6 +43,7 @@ mod repeats;
 pub mod routes;
 mod scheduled_work;
 mod schedules;
+pub mod scope;
 pub mod search;
 mod settings_files;
 pub mod state;
