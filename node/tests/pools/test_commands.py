@@ -52,7 +52,7 @@ class Commands(PoolCase):
             "cat log",
         ]
         self.assertIn("has no file", self.refusal(self.add, *engine, "--program", "missing"))
-        prints = r'seq 1000; echo $(cat "$FNODE_TICKET_FILE") made-up-key; printf "\033[31mfull\033[0m"'
+        prints = r'seq 1000; echo $(head -n 1 "$FNODE_TICKET_FILE") made-up-key; printf "\033[31mfull\033[0m"'
         self.add(*engine, "--program", self.program("other", prints), "--env", "KEY=made-up-key")
         self.submit("--", "true")
         self.assertIn("1000\n  (a ticket) $KEY\n", self.shows("ended before its node joined (no disk): full"))

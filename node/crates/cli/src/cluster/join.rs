@@ -38,7 +38,8 @@ pub fn read_ticket(given: Option<&str>) -> Result<Ticket, CliError> {
             text_file::read(Path::new(place), TEXT_MAX, "use a file with a ticket, or - for standard input")?
         }
     };
-    usable(&text)
+    // In the file of a pool's machine, the variables of the pool follow.
+    usable(text.split_once("\nexport ").map_or(&text, |(ticket, _)| ticket))
 }
 
 fn unreadable_input(source: io::Error) -> CliError {

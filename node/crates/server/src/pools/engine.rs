@@ -100,7 +100,8 @@ impl LocalPool {
     pub(super) async fn renew_ticket(&self, node: &NodeHandle) -> Result<(), String> {
         let ticket = node.membership().invite(TICKET_LIFE, false).await.map_err(|error| error.to_string())?;
         let text = ticket.to_text().map_err(|error| error.to_string())?;
-        self.write("ticket", &text).map_err(|error| format!("cannot write the ticket: {error}"))
+        self.write("ticket", &manifests::ticket_file(&text, &self.setup))
+            .map_err(|error| format!("cannot write the ticket: {error}"))
     }
 
     /// Writes a new ticket, and hands it to the engine.

@@ -4,23 +4,36 @@ use api::pool::PoolEngine;
 use rules::pool::Pool;
 use serde_json::Value;
 
-use super::engine::{Action, LocalPool};
+use super::engine::{Action, LocalPool, MachineSetup};
 use super::{kubernetes, skypilot};
 
-/// A shell script that runs the program `$1` with the ticket in the file `$2`.
+/// Sets the variables from the file `$2`.
+const READ_TICKET_FILE: &str = "fnode_exports=$(tail -n +2 \"$2\") || exit; eval \"$fnode_exports\"; ";
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The only private thing that a machine gets, as in the Secret of Kubernetes. So the values of the pool's variables
+/// follow the ticket, and are in no command, script or manifest.
+pub(super) fn ticket_file(ticket: &str, setup: &MachineSetup) -> String {
+    let exports = setup.env.iter().map(|(name, value)| format!("\nexport {name}={}", quoted(value)));
+    format!("{ticket}{}", String::from_iter(exports))
+}
+
+/// A shell script that runs the program `$1` with the [`ticket_file`] `$2`.
 pub(super) fn node_command(local: &LocalPool, allocation: &str) -> String {
     let LocalPool { pool, setup, .. } = local;
-    let quoted = |text: String| format!("'{}'", text.replace('\'', r"'\''"));
-    let labels = pool.labels.iter().map(|(key, value)| format!(" {}", quoted(format!("--label={key}={value}"))));
+    let labels = pool.labels.iter().map(|(key, value)| format!(" {}", quoted(&format!("--label={key}={value}"))));
     let Pool { name, time_s, idle_exit_s, gpus, .. } = pool;
     let (cpus, memory_mb, labels) =
         (crate::explain::cpus(pool.cpu_milli), pool.memory.0 >> 20, String::from_iter(labels));
     // Other users of a machine can read the arguments of the node, so these have only the names.
-    let exports = setup.env.iter().map(|(name, value)| format!("export {name}={}; ", quoted(value.clone())));
     let names = setup.env.keys().map(String::as_str).chain(setup.pod.iter().flat_map(kubernetes::variables));
     let passed =
         names.filter(|name| api::submit::check_variable(name).is_ok()).map(|name| format!(" --pass-env {name}"));
-    let (exports, passed) = (String::from_iter(exports), String::from_iter(passed));
+    let passed = String::from_iter(passed);
+    let exports = if setup.env.is_empty() { "" } else { READ_TICKET_FILE };
     // A script that is submitted by hand may run several times.
     let identity = if allocation.is_empty() {
         format!("--name \"{name}-$(hostname)-$$\"")

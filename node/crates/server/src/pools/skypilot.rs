@@ -8,7 +8,7 @@ pub(super) fn task(pool: &Pool, program: &str, ticket: &str, command: &str) -> V
     json!({
         "resources": {"cpus": format!("{cpus}+"), "memory": format!("{memory_gb}+")},
         "file_mounts": {"~/.fnode-pool/fnode": program, "~/.fnode-pool/ticket": ticket},
-        "run": format!("set -- ~/.fnode-pool/fnode ~/.fnode-pool/ticket; chmod 700 \"$1\"; {command}"),
+        "run": format!("set -- ~/.fnode-pool/fnode ~/.fnode-pool/ticket; chmod 700 \"$1\"; chmod 600 \"$2\"; {command}"),
     })
 }
 
