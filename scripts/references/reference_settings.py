@@ -20,7 +20,7 @@ A node takes each value from the first place that has it: an option of `fnode st
 MEANINGS = {
     "mdns": "Find nodes of this cluster on the local network. The option turns this off",
     "gateway_tls": "Other machines must call services with [TLS](../concepts/service-requests.md#tls)",
-    "gateway_cert": "File with the TLS certificate for services. With it, `gateway_tls` is on by default",
+    "gateway_cert": "File with the TLS certificate for services. Without it, the node signs one itself",
     "gateway_key": "File with the key of `gateway_cert`",
     "shared_directory": "Directory on a file system of all nodes, in which [ranks share their files](../guides/distributed-training.md#one-directory-for-all-ranks)",
     "cpus_per_gpu": "CPUs that jobs without GPUs leave for each free GPU. Automatic is 4, but at most half of the node",

@@ -92,8 +92,7 @@ fn blocked_files_are_explained_and_arrive_through_the_one_port_that_the_doctor_a
 fn another_machine_must_call_a_service_with_tls() {
     let Some(network) = Network::or_skip(21) else { return };
     let mut lab = Lab::start_on(network, 0);
-    let env = vec![("FNODE_GATEWAY_TLS".to_owned(), "true".to_owned())];
-    lab.add(&Launch { env, ..Launch::default() });
+    lab.add(&Launch::default());
     let client = lab.add_unstarted(&Launch::default());
     let server = "echo hello > index.html; exec python3 -m http.server --bind 127.0.0.1 $PORT";
     let started = lab.json(0, &["service", "start", "hello", "--public", "--", "sh", "-c", server]);
@@ -103,6 +102,7 @@ fn another_machine_must_call_a_service_with_tls() {
     let call = |url: &str, token| run_in(&lab, client, "python3", &["-c", CLIENT, url, &certificate, token]).ok().out;
 
     let (secure, token) = (plain.replace("http:", "https:"), text(&started, "token"));
+    assert!(text(&started["service"], "public_url").starts_with("https://"), "{started}");
     assert_eq!(call(&secure, token).trim(), "200 hello");
     assert!(call(&secure, "wrong").starts_with("401 "));
     assert!(call(&plain, token).starts_with("400 this port needs TLS"));

@@ -146,8 +146,7 @@ fn sharing(from: &mut SettingSources<'_>, gateway: SocketAddr) -> Result<Sharing
         Ok(LabConfig { addr: address(text, Ipv4Addr::UNSPECIFIED.into())?, certificate, name, tool_domain })
     };
     let gateway = from.value("gateway", |text| address(text, gateway.ip()), gateway)?;
-    // A certificate alone turns TLS on, because nobody expects plain text after naming one.
-    let has_tls = from.value("gateway_tls", yes_or_no, !gateway_cert.is_empty() || !gateway_key.is_empty())?;
+    let has_tls = from.value("gateway_tls", yes_or_no, true)?;
     let tls = has_tls.then(|| parsers::certificate("gateway", gateway_cert.first(), gateway_key.first()));
     let users = |users: &Users| if users.is_empty() { "the owner".to_owned() } else { users.to_string() };
     Ok(Sharing {

@@ -63,6 +63,9 @@ class Requests(RemoteCase):
         for path in ("/services/open", "/projects/lab/predict", "/projects/lab/open/predict"):
             self.assertEqual(call(root + path, {}).body["version"], "one", path)
         self.assertEqual(call(f"{root}/v2/models/open/ready").status, 200)
+        proxied = {"X-Forwarded-For": "192.0.2.1"}
+        self.assertEqual(call(url, {}, headers=proxied).status, 401, "a proxy under the account of the node")
+        self.assertEqual(call(url, {}, headers={**proxied, **token}).status, 200)
         self.assertEqual(call(f"{root}/v2/repository/index", {}).body[0]["name"], "open")
         for path in ("/services/other/predict", "/projects/other/open/predict", "/metrics"):
             self.assertEqual(call(root + path).status, 404, path)

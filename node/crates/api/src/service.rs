@@ -178,6 +178,9 @@ pub struct ServiceInfo {
     /// The `base_url` for that protocol on the responding node. The `model` is the name of the service.
     #[serde(default)]
     pub openai_url: String,
+    /// The address at which other machines call a public service on the responding node. Empty if they cannot.
+    #[serde(default)]
+    pub public_url: String,
     /// What the revision with the most traffic runs, such as `digits@v3`.
     pub source: String,
     pub ready_replicas: u32,

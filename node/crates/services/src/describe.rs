@@ -27,6 +27,11 @@ pub(crate) async fn info(shared: &RouterState, stored: &StoredService, names: &N
         state: status(stored),
         reason: reason(&shared.api.node, stored, names).await?,
         url: shared.serving.gateway().url(name),
+        public_url: service
+            .token_hash
+            .as_ref()
+            .and_then(|_| shared.serving.gateway().public_url(name))
+            .unwrap_or_default(),
         openai: stored.abilities(),
         openai_url: shared.serving.gateway().openai_url(),
         source: main.and_then(|main| revisions.get(&main)).map(|revision| revision.source.clone()).unwrap_or_default(),

@@ -73,6 +73,7 @@ fn summary_fields(details: &ServiceDetails) -> Vec<(&'static str, String)> {
         ("replicas", replica_counts(service)),
         ("traffic", shares.join("; ")),
         ("url", service.url.clone()),
+        ("public url", service.public_url.clone()),
         ("openai", if service.openai.is_empty() { String::new() } else { openai }),
         ("engine", details.engine.clone()),
         ("token", token),

@@ -11,6 +11,9 @@ use hyper::{HeaderMap, Method, Response, StatusCode};
 
 use super::error::GatewayError;
 
+/// With these headers, a reverse proxy says that it acts for somebody else, whatever its own account is.
+const OF_PROXIES: [&str; 3] = ["forwarded", "x-forwarded-for", "via"];
+
 /// Checks a request that has no valid token. `is_user` says whether its connection belongs to a user of the node.
 pub(super) fn check_without_token(
     is_user: bool,
@@ -18,7 +21,7 @@ pub(super) fn check_without_token(
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<(), GatewayError> {
-    if !is_user {
+    if !is_user || OF_PROXIES.iter().any(|name| headers.contains_key(*name)) {
         return Err(GatewayError::NoToken);
     }
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
@@ -69,6 +72,7 @@ mod tests {
         assert_eq!(check_without_token(false, false, &Method::GET, &map(&[host])), Err(GatewayError::NoToken));
         assert_eq!(check(&[host, ("origin", "http://localhost:4683")]), Ok(()));
         assert_eq!(check(&[host, ("sec-fetch-site", "same-site"), ("sec-fetch-dest", "document")]), Ok(()));
+        assert_eq!(check(&[host, ("x-forwarded-for", "192.0.2.1")]), Err(GatewayError::NoToken));
         for foreign in [
             &[("host", "evil.example:4683")][..],
             &[host, ("origin", "http://localhost:8888")],

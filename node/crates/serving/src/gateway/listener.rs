@@ -173,6 +173,16 @@ pub(super) fn open(shared: &Arc<GatewayShared>) -> SocketAddr {
     on_loopback(port.addr)
 }
 
+/// Where other machines reach the port, such as `https://lab-a:4683`. `None` if it is only on loopback.
+pub(super) fn public_origin(listener: &Listener) -> Option<String> {
+    let addr = lock(&listener.port).addr;
+    let scheme = if listener.tls.is_some() { "https" } else { "http" };
+    if addr.ip().is_unspecified() {
+        return Some(format!("{scheme}://{}:{}", rustix::system::uname().nodename().to_string_lossy(), addr.port()));
+    }
+    (!addr.ip().is_loopback()).then(|| format!("{scheme}://{addr}"))
+}
+
 fn on_loopback(addr: SocketAddr) -> SocketAddr {
     if addr.ip().is_loopback() { addr } else { SocketAddr::new(Ipv4Addr::LOCALHOST.into(), addr.port()) }
 }

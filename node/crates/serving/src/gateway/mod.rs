@@ -110,6 +110,13 @@ impl Gateway {
         format!("http://{}/services/{name}", listener::open(&self.0))
     }
 
+    /// The address of a service for other machines. `None` if they cannot reach this node's port.
+    #[must_use]
+    pub fn public_url(&self, name: &str) -> Option<String> {
+        listener::open(&self.0);
+        Some(format!("{}/services/{name}", listener::public_origin(&self.0.listener)?))
+    }
+
     /// The `base_url` for clients of OpenAI's protocol on this node. The port is open afterwards.
     #[must_use]
     pub fn openai_url(&self) -> String {
