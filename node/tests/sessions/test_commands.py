@@ -4,17 +4,19 @@ import json
 import random
 import signal
 import socket
+import subprocess
 import sys
 
 import pytest
 
-from node.tests.sessions.support import PATIENCE_S, SessionCase
+from node.tests.sessions.support import IS_ROOT, NOBODY, PATIENCE_S, SessionCase
 
 from testing.lab import until
 
 # It answers only after the end of its input.
 REVERSER = """
 import socket
+import subprocess
 server = socket.create_server(("127.0.0.1", 0))
 print(server.getsockname()[1], flush=True)
 while True:
@@ -54,6 +56,10 @@ class Commands(SessionCase):
                 client.sendall(data)
                 client.shutdown(socket.SHUT_WR)
                 self.assertEqual(client.makefile("rb").read(), data[::-1])
+        if IS_ROOT:
+            client = f"import socket; print(socket.create_connection(('127.0.0.1', {local})).recv(1))"
+            other = subprocess.check_output(["/usr/bin/python3", "-c", client], user=NOBODY, timeout=PATIENCE_S)
+            self.assertEqual(other, b"b''\n", "the connection of another account is closed")
         self.refused("cannot listen on port", "forward", job, f"{local}:{port}")
         self.ok("stop", job)
         self.assertEqual(forward.wait(PATIENCE_S), 0)

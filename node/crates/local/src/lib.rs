@@ -14,6 +14,7 @@ pub mod saves;
 pub mod scripts;
 pub mod sdk;
 pub mod selection;
+pub mod tcp_holder;
 pub mod variables;
 
 use std::borrow::Cow;

@@ -20,7 +20,7 @@ from typing import Any, Callable
 from .. import _client, _system
 from .._atomic_file import remove_file
 from .._errors import CommandError, DaemonError, NotFoundError, RefusedError
-from . import transport
+from . import accounts, transport
 
 _INPUT, _OUTPUT, _ERRORS, _CREDIT, _EXIT = 4, 7, 8, 9, 10
 _HEAD = struct.Struct("<IB")
@@ -180,6 +180,9 @@ def forward(job: str, local: int | None, port: int, is_here: bool, say: Callable
         listener = _listen(0)
 
     def serve(connection: socket.socket) -> None:
+        if accounts.is_of_other_account(connection):
+            connection.close()
+            return say(f"a connection to port {port} was refused, because it is not from your account")
         try:
             with connection, _open(job, kind="forward", port=port) as stream:
                 _pass_on(connection, stream)

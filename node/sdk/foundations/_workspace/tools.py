@@ -167,8 +167,9 @@ class TensorBoard(Tool):
     title, program, package, keeps_prefix = "TensorBoard", "tensorboard", "tensorboard", True
 
     def command(self, variables):
-        address = ["--host", "127.0.0.1", "--port", str(self.port), "--path_prefix", self.prefix]
-        return [self.program, "--logdir", str(self.place.root), *address]
+        script = str(Path(__file__).with_name("serve_logs.py"))
+        options = ["--logdir", str(self.place.root), "--path_prefix", self.prefix]
+        return [*_python_of(self.program), script, self.socket, *options]
 
 
 KNOWN = {"jupyter": Jupyter, "code": CodeServer, "terminal": Terminal, "tensorboard": TensorBoard}
@@ -181,6 +182,14 @@ def _own_directory(place, name):
         ignore.parent.mkdir(exist_ok=True)
         ignore.write_text("*\n")
     return ignore.parent / name
+
+
+def _python_of(program):
+    """The command that starts the Python of an installed program. With a long path, its first line names a shell."""
+    path = Path(shutil.which(program)).resolve()
+    with open(path, "rb") as file:
+        line = os.fsdecode(file.readline())
+    return line[2:].split() if line.startswith("#!") and "python" in line else [str(path.with_name("python3"))]
 
 
 def _shell():

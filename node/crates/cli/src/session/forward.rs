@@ -9,6 +9,7 @@ use api::job::{JobDetails, JobStatus};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use local::tcp_holder::holder;
 use serde::Serialize;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -100,7 +101,16 @@ async fn serve(client: Client, id: &str, listener: TcpListener, port: u16) {
     }
 }
 
+/// In a sandbox whose kernel does not even name the owner of this end, all connections are accepted.
+fn is_of_other_account(connection: &TcpStream) -> bool {
+    let (Ok(own), Ok(other)) = (connection.local_addr(), connection.peer_addr()) else { return true };
+    holder(own, None).is_some() && !holder(other, Some(own)).is_some_and(|holder| holder.is_own_or_root())
+}
+
 async fn pass_on(client: &Client, id: &str, port: u16, mut local: TcpStream) {
+    if is_of_other_account(&local) {
+        return say(&format!("fnode: a connection to port {port} was refused, because it is not from your account"));
+    }
     let _ = local.set_nodelay(true);
     match open_port(client, id, port).await {
         // The program at the local end reports a broken connection.

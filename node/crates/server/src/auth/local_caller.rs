@@ -8,8 +8,8 @@ use daemon::jobs::running::processes::{ProcessOrigin, SocketPeer};
 use daemon::spawn;
 
 use crate::auth::guard::Caller;
-use crate::auth::tcp_holder::Holder;
 use local::accounts::Users;
+use local::tcp_holder::Holder;
 
 pub(crate) fn is_owner(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::getuid().as_raw()

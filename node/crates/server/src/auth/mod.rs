@@ -7,4 +7,3 @@ pub mod guard;
 pub(crate) mod local_caller;
 pub mod rights;
 pub(crate) mod sessions;
-pub(crate) mod tcp_holder;

@@ -19,11 +19,11 @@ use crate::auth::guard::Caller;
 use crate::auth::local_caller::{is_owner, local_caller};
 use crate::auth::rights::{self, Level, Rights};
 use crate::auth::sessions::Person;
-use crate::auth::tcp_holder::holder;
 use crate::error::ApiError;
 use crate::features::ServicesFeature;
 use crate::people::audit::{Audit, Visit};
 use local::accounts::Users;
+use local::tcp_holder::holder;
 
 /// Limits the searches for the process of a connection. Each one reads the open files of all processes.
 static SEARCHES: Semaphore = Semaphore::const_new(2);

@@ -28,7 +28,6 @@ use crate::auth::guard::{Caller, Guard};
 use crate::auth::local_caller::{caller, is_owner, local_caller};
 use crate::auth::rights::as_node;
 use crate::auth::sessions::Sessions;
-use crate::auth::tcp_holder::holder;
 use crate::http::gateway_access::GatewayAccess;
 use crate::page::Page;
 use crate::page::tls::{Certificate, LabConfig, LabListener};
@@ -38,6 +37,7 @@ use crate::state::RouterState;
 use daemon::jobs::running::processes::SocketPeer;
 use daemon::{Home, NodeHandle};
 use local::accounts::{Users, own_name};
+use local::tcp_holder::holder;
 
 /// Connections on the socket in the data directory. This is enough for all terminals of a busy user and for the jobs.
 const OWNER_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 256, others: 256, each: 64 };

@@ -1,6 +1,6 @@
 //! Finds the process and the user of a TCP socket on this machine. A request to the kernel for a single socket
-//! (`sock_diag(7)`) takes a few microseconds, however many sockets there are. `listener.rs` uses this for the user of
-//! a connection and for the program that uses its port.
+//! (`sock_diag(7)`) takes a few microseconds, however many sockets there are. The server and `fnode forward` use this for
+//! the user of a connection, and for the program that uses a port.
 
 use std::fmt;
 use std::fs;
@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with};
 
-use local::accounts::name_of;
+use crate::accounts::name_of;
 
 /// `SOCK_DIAG_BY_FAMILY`: type of the request and of the response.
 const BY_FAMILY: u16 = 20;
@@ -29,16 +29,17 @@ const ESTABLISHED: u8 = 1;
 
 /// Owner of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Holder {
-    pub(crate) uid: u32,
+pub struct Holder {
+    pub uid: u32,
     inode: u32,
     /// The kernel reports root as the user of a closed socket, so `uid` proves nothing without this.
-    pub(crate) is_connected: bool,
+    pub is_connected: bool,
 }
 
 /// The owner of the socket that is bound to `local` and connected to `remote`. Without `remote`, it is the socket
 /// that listens on `local`. `None` if there is no such socket, or if the kernel does not respond.
-pub(crate) fn holder(local: SocketAddr, remote: Option<SocketAddr>) -> Option<Holder> {
+#[must_use]
+pub fn holder(local: SocketAddr, remote: Option<SocketAddr>) -> Option<Holder> {
     let socket = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(SOCK_DIAG)).ok()?;
     let remote = remote.unwrap_or_else(|| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0));
     sendto(&socket, &question(local, remote), SendFlags::empty(), &SocketAddrNetlink::new(0, 0)).ok()?;
@@ -94,8 +95,15 @@ impl fmt::Display for Holder {
 }
 
 impl Holder {
+    /// Whether a process of this process's user or of root has the socket. A closed socket has no inode.
+    #[must_use]
+    pub fn is_own_or_root(&self) -> bool {
+        self.inode != 0 && [0, rustix::process::geteuid().as_raw()].contains(&self.uid)
+    }
+
     /// The id and the name of a process that has the socket. Blocks.
-    pub(crate) fn process(&self) -> Option<(u32, String)> {
+    #[must_use]
+    pub fn process(&self) -> Option<(u32, String)> {
         let wanted = format!("socket:[{}]", self.inode);
         let has_socket = |pid: &u32| {
             let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
