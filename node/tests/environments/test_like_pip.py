@@ -59,7 +59,9 @@ class LikePip(ProjectCase):
             self.write({"requirements.txt": line})
             self.assertRegex(self.value("lib", "--node", "a"), "could not be built: .*add --secret LAB_TOKEN")
             self.assertIn("got None", self.value("lib", "--node", "a", "--secret", "LAB_TOKEN", "--secret", "OTHER"))
-            self.assertRegex(self.value("lib", "--node", "b"), "(?s)copying the environment.*got None")
+            self.assertRegex(self.value("lib", "--node", "b", "--secret", "LAB_TOKEN"), "(?s)copying the env.*got None")
+            for node in ("a", "b"):
+                self.assertRegex(self.value("lib", "--node", node), "could not be built: .*add --secret LAB_TOKEN")
         self.assertEqual(self.files_with_token("a") + self.files_with_token("b"), [])
 
     def test_a_secret_is_hidden_in_an_error_and_keeps_its_environment_on_the_node(self):

@@ -132,7 +132,10 @@ impl Build {
         let user = self.account.as_ref().map(|account| format!("-{}", account.uid)).unwrap_or_default();
         let mut targets = Vec::new();
         for name in PIP_DOWNLOADS {
-            let target = self.store.dir.join(format!("cache/pip-{name}{user}"));
+            let target = match self.recipe.private_to {
+                Some(_) => self.cache().join(format!("pip-{name}")),
+                None => self.store.dir.join(format!("cache/pip-{name}{user}")),
+            };
             std::os::unix::fs::symlink(&target, cache.join(name))?;
             targets.push(target);
         }
@@ -143,10 +146,11 @@ impl Build {
     /// another one installs.
     pub(super) fn cache(&self) -> PathBuf {
         let cache = self.store.dir.join("cache");
-        if !self.recipe.wishes.variables.is_empty() {
-            // The tools would take a wheel that was compiled with other variables.
-            let of =
-                format!("{:?}{:?}", self.account.as_ref().map(|account| account.uid), self.recipe.wishes.variables);
+        if !self.recipe.wishes.variables.is_empty() || self.recipe.private_to.is_some() {
+            // The tools would take a wheel that was compiled with other variables, or fetched with another's secret.
+            let uid = self.account.as_ref().map(|account| account.uid);
+            let user = self.recipe.private_to.as_deref().unwrap_or_default();
+            let of = format!("{uid:?}{:?}{user}", self.recipe.wishes.variables);
             return cache.join(format!("with-{}", &blake3::hash(of.as_bytes()).to_hex()[..32]));
         }
         self.account.as_ref().map_or(cache.clone(), |account| cache.join(format!("user-{}", account.uid)))

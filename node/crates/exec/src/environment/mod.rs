@@ -367,7 +367,9 @@ impl EnvironmentsInner {
 
     /// Reads the requirements and calculates the key. Returns `None` if there is nothing to install.
     fn plan(&self, wanted: &EnvironmentRequest, sharing: Sharing) -> Result<Option<Build>, EnvironmentError> {
-        let Some(recipe) = Recipe::read(wanted)? else { return Ok(None) };
+        let Some(mut recipe) = Recipe::read(wanted)? else { return Ok(None) };
+        let secrets = wanted.secrets.needed_by(&recipe);
+        recipe.private_to = (!secrets.is_empty()).then(|| sharing.user.clone());
         let (is_conda, is_for_others) = (recipe.install == Install::Conda, wanted.account.is_some());
         // The packages below a layered environment belong to the default Python.
         let interpreter = if wanted.python.is_empty() && !is_conda && !wanted.is_layered {
@@ -406,7 +408,7 @@ impl EnvironmentsInner {
             key = travel::digest(|hasher| recipe::frame(hasher, format!("{key} {}", wanted.gpus).as_bytes()));
         }
         Ok(Some(Build {
-            secrets: wanted.secrets.needed_by(&recipe),
+            secrets,
             gpus: wanted.gpus.clone(),
             is_left_to_pip: AtomicBool::new(false),
             store: self.store.clone(),

@@ -68,6 +68,8 @@ pub(super) struct Recipe {
     /// The version of the project according to its tags.
     pub(super) version: Option<String>,
     pub(super) wishes: BuildWishes,
+    /// The user whose secrets the installer gets. What they open is not for the jobs of other users.
+    pub(super) private_to: Option<String>,
 }
 
 impl Recipe {
@@ -136,6 +138,9 @@ impl Recipe {
         }
         if let Some(wishes) = self.wishes.text() {
             frame(hasher, wishes.as_bytes());
+        }
+        if let Some(user) = &self.private_to {
+            frame(hasher, format!("with secrets of {user}").as_bytes());
         }
     }
 

@@ -1,4 +1,4 @@
-//! The secrets of a job that its installer gets, as for a private repository. They are no part of the key, and are kept
+//! The secrets of a job that its installer gets, as for a private repository. The key has only their user. They are kept
 //! out of the log and of the files that other nodes copy.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ impl BuildSecrets {
         Self(values)
     }
 
-    /// Those that the requirements name, and those of git and of indexes. Other jobs share the result of a build, so
+    /// Those that the requirements name, and those of git and of indexes. Later jobs share the result of a build, so
     /// the code of its packages gets no others.
     pub(super) fn needed_by(&self, recipe: &Recipe) -> Self {
         let mut needed = self.0.clone();
