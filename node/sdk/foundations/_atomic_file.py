@@ -24,6 +24,11 @@ def atomic_file(path: str, mode: str = "wb") -> Iterator[Any]:
         raise
 
 
+def open_private(path: str, flags: int) -> int:
+    """An `opener` for a file that other accounts may not read. In a job, only its user can fetch such a file."""
+    return os.open(path, flags, 0o600)
+
+
 def is_temporary(name: str) -> bool:
     """Whether a file with this name can be one of `atomic_file`. The node does not store such files with a job."""
     return name.startswith(".") and name.endswith(".part")

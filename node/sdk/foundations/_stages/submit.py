@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from .._atomic_file import open_private
 from .._errors import SubmissionError
 from .._functions import FORMAT_OPTION
 from .._jobs.submit import submit_task
@@ -32,7 +33,7 @@ def submit_graph(last: Stage, params: Dict[str, Any], job_name: Optional[str], p
     filename = "foundations_stages-{}.pkl".format(os.urandom(4).hex())
     path = os.path.join(directory, filename)
     try:
-        with open(path, "wb") as file:
+        with open(path, "wb", opener=open_private) as file:
             file.write(data)
     except OSError as error:
         raise SubmissionError("cannot write {}: {}".format(path, error.strerror)) from error

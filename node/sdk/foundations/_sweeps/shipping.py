@@ -10,6 +10,7 @@ import binascii
 import os
 import sys
 
+from .._atomic_file import open_private
 from .._errors import SubmissionError
 from .._functions import EXACT_OPTION, FORMAT_OPTION, receiving
 
@@ -56,7 +57,7 @@ def prepare(
         return _request(task, [*options, "--env={}={}".format(_VARIABLE, text)], values)
     path = "foundations_function-" + os.urandom(4).hex() + _FILE_ENDING
     try:
-        with open(path, "wb") as file:
+        with open(path, "wb", opener=open_private) as file:
             file.write(data)
     except OSError as error:
         raise SubmissionError("cannot write {}: {}".format(os.path.abspath(path), error.strerror)) from error
