@@ -144,7 +144,7 @@ class OnOneNode(Studies):
         self.command("export", "default", "journal.log")
         exported = optuna.storages.JournalStorage(optuna.storages.journal.JournalFileBackend("journal.log"))
         self.assertEqual(summary(optuna.load_study(study_name="s", storage=exported)), summary(study))
-        self.assertEqual(self.command("list").split()[0], "default")
+        self.assertRegex(self.command("list").split()[0], "^[^/]+/default$")
         self.command("delete", "default")
         self.assertEqual((self.command("list"), optuna.get_all_study_names(foundations.optuna.Storage())), ("", []))
         with self.assertRaises(foundations.optuna.JournalChangedError):

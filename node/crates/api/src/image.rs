@@ -21,7 +21,7 @@ pub struct AddImageRequest {
     pub name: String,
     /// Content id of a blob on this node that was written by `docker save`. Empty: the image comes from the engine.
     pub archive: String,
-    /// The project whose admins may remove the image. All projects can use it. Empty: `default`.
+    /// The project to which the name belongs. Empty: the caller's. `default/NAME` names the shelf of the whole lab.
     pub project: String,
     /// Whether to do only what a submission would do: an image that the cluster has already may be used.
     pub for_job: bool,
@@ -54,9 +54,12 @@ pub struct Images {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageInfo {
     pub name: String,
+    /// Other projects write `PROJECT/NAME`. All projects find those of `default` by their names.
+    #[serde(default)]
+    pub project: String,
     /// Hash of the content. `NAME@ID` names this version.
     pub id: String,
-    /// Whether the name alone means this version.
+    /// Whether the name alone means this version in its project.
     pub is_current: bool,
     /// Such as `amd64`.
     pub architecture: String,

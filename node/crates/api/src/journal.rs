@@ -16,6 +16,9 @@ pub struct Journals {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JournalInfo {
     pub name: String,
+    /// Other projects write `PROJECT/NAME`.
+    #[serde(default)]
+    pub project: String,
     /// The user who appended first.
     pub user: String,
 }
@@ -44,6 +47,9 @@ pub struct AppendRequest {
 /// The entries after a cursor. A journal that does not exist has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JournalPage {
+    /// The project of the journal that the name has meant.
+    #[serde(default)]
+    pub project: String,
     pub entries: Vec<String>,
     /// The place after these entries.
     pub cursor: String,

@@ -7,20 +7,22 @@ use api::error::{ErrorBody, ErrorCode};
 use api::image::{AddImageRequest, AddImageResponse, ImageInfo, Images, RemoveImageQuery, parse_name};
 use api::submit::{SubmitRequest, check_project};
 use axum::Json;
-use daemon::NodeHandle;
 use daemon::jobs::containers::NewImage;
 use daemon::versions::Polled;
+use daemon::{NodeError, NodeHandle};
 use proto::GroupSpec;
-use proto::image::{ENGINE_LABEL, IMAGES, Image, Reference, StoredImage};
+use proto::history::event::Event;
+use proto::image::{ENGINE_LABEL, IMAGES, Image, Reference, StoredImage, WrittenImage};
 use proto::model::job::EnvironmentRule;
 
-use crate::auth::acting_user::user;
+use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::lookup::view;
+use crate::lookup::{self, view};
+use crate::scope::own_project;
 
 /// Maximum time until a request to add an image gets a response.
 const ADD_WAIT: Duration = Duration::from_secs(2);
@@ -32,19 +34,30 @@ async fn stored(node: &NodeHandle) -> Result<Vec<StoredImage>, ApiError> {
     blocking(move || jobs.images()).await
 }
 
+async fn readable(node: &NodeHandle) -> Result<Vec<StoredImage>, ApiError> {
+    let visible = rights::visible();
+    Ok(stored(node).await?.into_iter().filter(|image| visible.allows(&image.project)).collect())
+}
+
+fn parse(text: &str, own: &str, readable: &[StoredImage]) -> Result<WrittenImage, ErrorBody> {
+    parse_name(text)?;
+    WrittenImage::parse(text, own, readable).map_err(|error| ErrorBody::bad_input(error.to_string(), ""))
+}
+
 fn unknown(text: &str) -> ApiError {
     ErrorBody::not_found(format!("the cluster has no image {text}"), "see fnode image list").into()
 }
 
-fn is_current(image: &StoredImage, all: &[StoredImage]) -> bool {
-    Reference { name: image.name.clone(), id: None }.find(all).is_none_or(|current| current == image)
+fn is_current(image: &StoredImage, project: &str, all: &[StoredImage]) -> bool {
+    Reference { name: image.name.clone(), id: None }.find_in(project, all).is_none_or(|current| current == image)
 }
 
 fn info(image: &StoredImage, all: &[StoredImage]) -> ImageInfo {
     ImageInfo {
         name: image.name.clone(),
         id: image.id().to_owned(),
-        is_current: is_current(image, all),
+        project: image.project.clone(),
+        is_current: is_current(image, &image.project, all),
         architecture: image.architecture.clone(),
         layers: image.layers,
         bytes: image.bytes,
@@ -55,10 +68,10 @@ fn info(image: &StoredImage, all: &[StoredImage]) -> ImageInfo {
 
 pub(crate) async fn list(node: NodeHandle) -> ApiResult<Images> {
     let engine = node.jobs().engine().await;
-    let (all, (view, names)) = (stored(&node).await?, view(&node).await?);
-    let visible = all.iter().filter(|image| rights::visible().allows(&image.project));
-    let mut images: Vec<ImageInfo> = visible.map(|image| info(image, &all)).collect();
-    images.sort_by(|a, b| a.name.cmp(&b.name).then(b.added_unix_ms.cmp(&a.added_unix_ms)));
+    let (all, (view, names)) = (readable(&node).await?, view(&node).await?);
+    let mut images: Vec<ImageInfo> = all.iter().map(|image| info(image, &all)).collect();
+    images
+        .sort_by(|a, b| (&a.name, &a.project).cmp(&(&b.name, &b.project)).then(b.added_unix_ms.cmp(&a.added_unix_ms)));
     // The label of an engine that was just found may not be in the view yet.
     let with_engine = view.nodes.iter().filter(|&(&node, seen)| {
         if node == view.me { engine.is_ok() } else { seen.connected && seen.capacity.labels.contains_key(ENGINE_LABEL) }
@@ -72,36 +85,79 @@ pub(crate) async fn list(node: NodeHandle) -> ApiResult<Images> {
     Ok(Json(Images { images, nodes_with_engine, engine }))
 }
 
-/// The version that a job gets. `None` if the node of the job must pull the image.
+/// The version that a job of `user` in `project` gets. `None` if the node of the job must pull the image.
 async fn find_or_add(
     node: &NodeHandle,
-    new: NewImage,
+    text: &str,
+    project: &str,
+    user: &str,
     wait: Duration,
 ) -> Result<Polled<Option<StoredImage>>, ApiError> {
-    let Reference { name, id } = &new.reference;
-    if id.is_some() || (new.may_use_stored && node.jobs().engine().await.is_err()) {
-        return match (new.reference.find(&stored(node).await?), id) {
-            (None, Some(id)) => Err(unknown(&format!("{name}@{id}"))),
-            (Some(found), _) => {
-                rights::require(&found.project, Level::Read).map(|()| Polled::Done(Some(found.clone())))
-            }
-            (None, None) => Ok(Polled::Done(None)),
-        };
+    let all = readable(node).await?;
+    let written = parse(text, project, &all)?;
+    let stored = written.to_read(project, &all).cloned();
+    if written.project.is_some() || written.reference.id.is_some() {
+        return Ok(Polled::Done(Some(stored.ok_or_else(|| unknown(text))?)));
     }
-    Ok(match node.jobs().add_image(new, wait).await? {
-        Polled::Done(image) => Polled::Done(Some(image)),
-        Polled::Running(progress) => Polled::Running(progress),
-    })
+    let elsewhere = written.elsewhere(project, &all);
+    if node.jobs().engine().await.is_err() {
+        let Some(refusal) = elsewhere else { return Ok(Polled::Done(stored)) };
+        let hint = format!("{}, or {} for the image of the registry", refusal.hint(), written.reference.qualified());
+        return Err(ErrorBody::not_found(refusal.to_string(), hint).into());
+    }
+    let new = NewImage {
+        reference: written.reference,
+        archive: None,
+        stored,
+        project: project.to_owned(),
+        user: user.to_owned(),
+        is_users_engine: rights::current().is_some_and(|rights| rights.actor.node_account.as_deref() == Some(user)),
+    };
+    match (node.jobs().add_image(new, wait).await, elsewhere) {
+        (Err(NodeError::Invalid(why)), Some(refusal)) => {
+            Err(ErrorBody::not_found(why, format!("for the image of another project, {}", refusal.hint())).into())
+        }
+        (added, _) => Ok(found(added?)),
+    }
 }
 
-pub(crate) async fn add(
-    node: NodeHandle,
-    caller: Caller,
-    ValidJson(request): ValidJson<AddImageRequest>,
-) -> ApiResult<AddImageResponse> {
-    let (node, reference) = (&node, parse_name(&request.name)?);
-    let project = if request.project.is_empty() { "default".to_owned() } else { request.project };
-    node.membership().check_member()?;
+fn found(added: Polled<StoredImage>) -> Polled<Option<StoredImage>> {
+    match added {
+        Polled::Done(image) => Polled::Done(Some(image)),
+        Polled::Running(progress) => Polled::Running(progress),
+    }
+}
+
+/// The project and the name under which `fnode image add` stores. A file comes from no registry, so the beginning of
+/// its name can also be a project that has no such image yet.
+fn destination(
+    node: &NodeHandle,
+    request: &AddImageRequest,
+    own: &str,
+    readable: &[StoredImage],
+) -> Result<(String, Reference), ApiError> {
+    let written = parse(&request.name, own, readable)?;
+    if let Some((project, name)) = request.name.split_once('/')
+        && written.project.is_none()
+        && !request.archive.is_empty()
+        && written.reference.find_in(own, readable).is_none()
+        && rights::visible().allows(project)
+        && lookup::check_project(node, project).is_ok()
+    {
+        return Ok((project.to_owned(), parse_name(name)?));
+    }
+    Ok((written.to_write(own)?, written.reference))
+}
+
+/// Stores the image of an archive or of the engine as the current version.
+async fn store(
+    node: &NodeHandle,
+    request: &AddImageRequest,
+    own: &str,
+    user: String,
+) -> Result<Polled<Option<StoredImage>>, ApiError> {
+    let all = readable(node).await?;
+    let (project, reference) = destination(node, request, own, &all)?;
     check_project(&project)?;
     rights::require(&project, Level::Write)?;
     let mut archive = None;
@@ -113,14 +169,34 @@ pub(crate) async fn add(
             );
         }
         // The engine's images are those of the machine's owner, but a file can contain anything.
-        if let Some(current) = reference.find(&stored(node).await?) {
+        if let Some(current) = reference.find_in(&project, &all) {
             rights::require_owner(&format!("image {}", current.name), &current.user, &current.project)?;
         }
     }
-    let user = user(&caller, "").await?;
-    let new = NewImage { reference, archive, may_use_stored: request.for_job, project, user };
+    let new = NewImage { reference, archive, stored: None, project, user, is_users_engine: false };
+    Ok(found(node.jobs().add_image(new, ADD_WAIT).await?))
+}
+
+pub(crate) async fn add(
+    node: NodeHandle,
+    caller: Caller,
+    ValidJson(request): ValidJson<AddImageRequest>,
+) -> ApiResult<AddImageResponse> {
+    let node = &node;
+    node.membership().check_member()?;
+    let own = if request.project.is_empty() { own_project() } else { request.project.clone() };
+    let user = acting_user::of_request(&caller).await?;
+    let added = if parse_name(&request.name)?.id.is_some() {
+        find_or_add(node, &request.name, &own, &user, ADD_WAIT).await?
+    } else if request.for_job && request.archive.is_empty() {
+        check_project(&own)?;
+        rights::require(&own, Level::Write)?;
+        find_or_add(node, &request.name, &own, &user, ADD_WAIT).await?
+    } else {
+        store(node, &request, &own, user).await?
+    };
     let running = |bytes_done| Ok(Json(AddImageResponse { bytes_done, ..AddImageResponse::default() }));
-    let image = match find_or_add(node, new, ADD_WAIT).await? {
+    let image = match added {
         Polled::Running(progress) => return running(progress.bytes_done),
         Polled::Done(image) => image,
     };
@@ -143,35 +219,63 @@ pub(crate) async fn remove(
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<RemoveImageQuery>,
 ) -> ApiResult<Done> {
-    let (node, reference) = (&node, parse_name(&name)?);
-    let all = stored(node).await?;
-    reference.find(&all).ok_or_else(|| unknown(&name))?;
+    let node = &node;
+    let (own, all) = (own_project(), readable(node).await?);
+    let written = parse(&name, &own, &all)?;
+    let project = written.to_change(&own, &all)?;
+    let is_meant = |image: &&StoredImage| {
+        written.reference.matches(image) && image.is_in(&project) && !(query.old && is_current(image, &project, &all))
+    };
     let unfinished = node.jobs().unfinished().await?;
     let running = unfinished.running.iter().map(|(job, spec)| (job.group, spec));
     let users = running.chain(unfinished.waiting.iter().map(|(group, spec, _)| (*group, spec)));
     let users: Vec<_> = users.filter_map(|(group, spec)| Some((group, proto::image::of(spec)?.reference()))).collect();
     let mut events = Vec::new();
-    for image in all.iter().filter(|image| reference.matches(image) && !(query.old && is_current(image, &all))) {
-        rights::require_owner(&format!("image {}", image.key()), &image.user, &image.project)?;
-        if let Some((job, _)) = users.iter().find(|(_, used)| *used == image.key()) {
-            let message = format!("job {job} uses image {}", image.key());
-            return Err(ErrorBody::new(ErrorCode::Conflict, message, "stop it, or wait for its end").into());
+    let mut refusals = Vec::new();
+    for image in all.iter().filter(is_meant) {
+        let reference = image.reference();
+        let has_twin = all.iter().any(|other| other.manifest == image.manifest && !is_meant(&other));
+        if let Err(ApiError(refusal)) =
+            rights::require_owner(&format!("image {reference}"), &image.user, &image.project)
+        {
+            refusals.push(refusal);
+        } else if let Some((job, _)) = users.iter().find(|(_, used)| *used == reference && !has_twin) {
+            let message = format!("job {job} uses image {reference}");
+            refusals.push(ErrorBody::new(ErrorCode::Conflict, message, "stop it, or wait for its end"));
+        } else {
+            events.push(IMAGES.delete(image.key()));
         }
-        events.push(IMAGES.delete(image.key()));
     }
-    let done = match events.len() {
-        1 => format!("removed 1 version of image {}", reference.name),
-        count => format!("removed {count} versions of image {}", reference.name),
-    };
+    let count = events.len();
+    let done =
+        format!("removed {count} version{} of image {}", if count == 1 { "" } else { "s" }, written.reference.name);
     node.write_all(events).await?;
+    if let Some(first) = refusals.first() {
+        let reasons: Vec<&str> = refusals.iter().map(|refusal| refusal.message.as_str()).collect();
+        let before = if count == 0 { String::new() } else { format!("{done}, but ") };
+        return Err(ErrorBody::new(first.code, before + &reasons.join(", and "), first.hint.clone()).into());
+    }
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
 }
 
-/// Fails if the image of a job is stored in a project that the caller cannot read.
+/// Those of earlier releases stay if it is open, because other projects find them on the shelf. Blocks.
+pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec<Event>, NodeError> {
+    let is_closed = node.policy()?.closed.contains(project);
+    let mut images = node.jobs().images()?;
+    images.retain(|image| image.project == project && (image.is_only_of_project || is_closed));
+    Ok(images.iter().map(|image| IMAGES.delete(image.key())).collect())
+}
+
+/// Fails if the image of a job is stored only in projects that the caller cannot read.
 pub(crate) async fn check_readable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
     let Some(used) = proto::image::of(spec).map(|image| image.reference()) else { return Ok(()) };
-    let all = stored(node).await?;
-    all.iter().filter(|image| image.key() == used).try_for_each(|image| rights::require(&image.project, Level::Read))
+    let mut versions = stored(node).await?;
+    versions.retain(|image| image.reference() == used);
+    let visible = rights::visible();
+    if versions.iter().any(|image| visible.allows(&image.project)) {
+        return Ok(());
+    }
+    versions.iter().try_for_each(|image| rights::require(&image.project, Level::Read))
 }
 
 /// Gives `spec` the image of the request, if it has one. All attempts then run the same content.
@@ -181,10 +285,8 @@ pub(crate) async fn add_requested(
     request: &SubmitRequest,
 ) -> Result<(), ApiError> {
     let Some(text) = &request.image else { return Ok(()) };
-    let (reference, project, user) = (parse_name(text)?, spec.project.clone(), spec.user.clone());
-    let name = reference.name.clone();
-    let new = NewImage { reference, archive: None, may_use_stored: true, project, user };
-    let image = match find_or_add(node, new, SUBMIT_WAIT).await? {
+    let name = parse_name(text)?.name;
+    let image = match find_or_add(node, text, &spec.project, &spec.user, SUBMIT_WAIT).await? {
         Polled::Done(Some(stored)) => Image::from(&stored),
         Polled::Done(None) => Image { name, ..Image::default() },
         Polled::Running(_) => {

@@ -29,7 +29,7 @@ def main() -> int:
     try:
         if arguments.command == "list":
             for journal in _client.default().request("GET", "/journals")["journals"]:
-                print("{name}\t{user}".format(**journal))
+                print("{project}/{name}\t{user}".format(**journal))
         elif arguments.command == "export":
             _export(arguments.name, arguments.file, arguments.follow)
         else:
@@ -46,6 +46,8 @@ def _export(name: str, path: str, follow: bool) -> None:
     journal = Journal(name)
     journal.append(None)
     if not journal.unread:
+        # If another project has this name, the refusal says so.
+        Journal(name).read()
         raise ConfigurationError("there is no storage {!r}; see python -m foundations.optuna list".format(name))
     lines = []
     replay = Replay("", lambda entry: lines.append(json.dumps(entry) + "\n"))

@@ -16,6 +16,7 @@ Entry = Dict[str, Any]
 # Time in seconds for which a request is repeated. It covers a restart of the daemon and the loss of another node.
 PATIENCE_S = 120.0
 _RETRY_PAUSE_S = 0.2
+_SHELF = "default"
 _TEMPORARY_CODES = ("timeout", "unreachable", "shutting_down", "busy")
 
 
@@ -33,9 +34,12 @@ class Journal:
     def __init__(self, name: str) -> None:
         self.name = name
         self.unread: Deque[Entry] = deque()
-        self._path = "/journals/" + _client.segment(name)
         self._cursor = ""
         self._has_answered = False
+
+    @property
+    def _path(self) -> str:
+        return "/journals/" + _client.segment(self.name)
 
     def read(self) -> None:
         """Fetches the entries that have reached this machine's node.
@@ -62,6 +66,9 @@ class Journal:
             raise JournalChangedError(self.name)
         self.unread.extend([json.loads(text) for text in page["entries"]])
         self._cursor = page["cursor"]
+        # The name must keep its meaning in jobs and in other directories. A full name would allow writes to the shelf.
+        if "/" not in self.name and page["project"] != _SHELF:
+            self.name = "{}/{}".format(page["project"], self.name)
         return bool(page["has_more"])
 
     def _request(self, method: str, path: str, body: Any = None) -> Any:

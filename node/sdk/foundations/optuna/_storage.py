@@ -48,7 +48,8 @@ class Storage:
     ``study.optimize`` then runs each trial as a job. In a submitted job, it runs the trials in its own process. In both
     cases, a trial whose process or node dies is failed and repeated with the same parameters.
 
-    :param name: name of the storage, like that of a database. It can contain several studies.
+    :param name: name of the storage, like that of a database. It can contain several studies. It belongs to the
+        current project, and ``vision/tuning`` names a storage of another one.
     :param distribute: whether ``study.optimize`` runs trials as jobs. The default is yes, except in a submitted job.
     :param max_repeats: number of times that a lost trial is repeated.
     :param job_options: options of ``fnode submit`` for these jobs, for example ``gpus=1``, ``active_env=True`` or
@@ -58,7 +59,7 @@ class Storage:
 
     Example::
 
-        storage = foundations.optuna.Storage("vision", gpus=1, memory="16GiB")
+        storage = foundations.optuna.Storage("tuning", gpus=1, memory="16GiB")
         study = optuna.create_study(study_name="resnet", storage=storage, load_if_exists=True)
     """
 
@@ -73,7 +74,8 @@ class Storage:
         self.max_repeats = int(max_repeats)
         self.job_options = job_options
         self._thread_lock = threading.RLock()
-        self._backend = Journal(name)
+        project = job_options.get("project")
+        self._backend = Journal("{}/{}".format(project, name) if project and "/" not in name else name)
         self._pid = os.getpid()
         self._worker_id_prefix = os.urandom(8).hex() + "-"
         self._replay = Replay(self._worker_id_prefix)
@@ -90,7 +92,7 @@ class Storage:
 
     def __reduce__(self) -> Any:
         options = dict(self.job_options, distribute=self.distribute, max_repeats=self.max_repeats)
-        return _reopen, (self.name, options, self._opened_studies)
+        return _reopen, (self._backend.name, options, self._opened_studies)
 
     # Methods of Optuna's class that are replaced or extended.
 

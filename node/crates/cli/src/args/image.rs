@@ -17,13 +17,13 @@ pub enum ImageCommand {
             fnode image add python:3.12\n  \
             fnode image add train:1 --file train.tar")]
     Add {
-        /// Name and tag of the image
+        /// Name and tag of the image. default/NAME stores it for all projects
         #[arg(value_name = "IMAGE", value_parser = crate::values::image)]
         name: String,
         /// Read the image from a file that docker save has written. This needs no engine
         #[arg(long, value_name = "PATH")]
         file: Option<PathBuf>,
-        /// Project whose admins may remove the image. All projects can use it [default: from the job or fnode.toml, else default]
+        /// Project to which the name belongs [default: the current project]
         #[arg(long, value_name = "NAME", value_parser = values::project)]
         project: Option<String>,
     },
@@ -33,7 +33,7 @@ pub enum ImageCommand {
     /// Remove an image from the cluster, and from the engines into which nodes have loaded it
     #[command(after_help = "EXAMPLES:\n  fnode image remove train:1\n  fnode image remove train:latest --old")]
     Remove {
-        /// Name and tag for all versions, or NAME:TAG@ID for one
+        /// Name and tag for all versions, or NAME:TAG@ID for one. Write PROJECT/NAME for that of another project
         #[arg(value_name = "IMAGE", value_parser = crate::values::image)]
         name: String,
         /// Keep the current version

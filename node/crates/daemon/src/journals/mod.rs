@@ -134,7 +134,7 @@ fn page(context: &Context, name: &str, chain: &Chain, after: Cursor) -> Result<J
         }
     }
     let (has_more, last_writer) = (end.length < chain.end().length, chain.last().map(|last| last.writer.to_string()));
-    Ok(JournalPage { entries, cursor: end.to_string(), has_more, last_writer, diverged: false })
+    Ok(JournalPage { entries, cursor: end.to_string(), has_more, last_writer, ..JournalPage::default() })
 }
 
 /// The documents of all branches, the deepest first, and then that of the name. A deletion that is interrupted thus

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::ContentId;
-use proto::image::{ENGINE_LABEL, IMAGES, IMAGES_MAX, Image, Reference, StoredImage, is_hex};
+use proto::image::{ENGINE_LABEL, EngineImage, IMAGES, IMAGES_MAX, Image, ImageChoice, Reference, StoredImage, is_hex};
 use proto::model::job::StartFailure;
 
 use super::archive;
@@ -26,10 +26,19 @@ pub struct NewImage {
     pub reference: Reference,
     /// A blob from `docker save`. Without it, the image comes from the engine.
     pub archive: Option<ContentId>,
-    /// Whether a version that the cluster has already may be used instead.
-    pub may_use_stored: bool,
+    /// A version that the cluster has already, and that may be used instead.
+    pub stored: Option<StoredImage>,
     pub project: String,
     pub user: String,
+    /// See [`EngineImage::is_users_engine`].
+    pub is_users_engine: bool,
+}
+
+enum ImageContent {
+    /// A version that is used as it is.
+    Stored(StoredImage),
+    /// Files from an archive or an engine, which have no name yet.
+    Read(StoredImage),
 }
 
 impl From<EngineError> for NodeError {
@@ -68,7 +77,7 @@ impl Jobs {
     /// # Errors
     /// The image cannot be found or read, or does not fit on the disk.
     pub async fn add_image(self: &Arc<Self>, new: NewImage, wait: Duration) -> Result<Polled<StoredImage>, NodeError> {
-        let key = format!("{:?}", (&new.reference, new.archive, new.may_use_stored));
+        let key = format!("{:?}", (&new.reference, new.archive, new.stored.is_some(), &new.project, &new.user));
         let this = self.clone();
         self.programs.containers.adds.poll(key, wait, move |report| this.add(new, report)).await
     }
@@ -76,15 +85,19 @@ impl Jobs {
     async fn add(self: Arc<Self>, new: NewImage, report: ProgressSink) -> Result<StoredImage, NodeError> {
         let engine = if new.archive.is_none() { self.engine().await } else { Err(String::new()) };
         let (this, wanted) = (self.clone(), new.clone());
-        let (all, image) = blocking(move || {
+        let (all, content) = blocking(move || {
             let all = this.images()?;
-            let image = this.read_image(engine, &wanted, &all, &|bytes_done| {
+            let content = this.read_image(engine, &wanted, &all, &|bytes_done| {
                 report(Progress { bytes_done, bytes_total: 0 });
             })?;
-            Ok((all, image))
+            Ok((all, content))
         })
         .await?;
-        let current = new.reference.find(&all);
+        let image = match content {
+            ImageContent::Stored(stored) => return Ok(stored),
+            ImageContent::Read(image) => image,
+        };
+        let current = new.reference.find_in(&new.project, &all);
         let is_known =
             |known: &&StoredImage| (&known.manifest, &known.engine_id) == (&image.manifest, &image.engine_id);
         if let Some(current) = current.filter(is_known) {
@@ -96,7 +109,8 @@ impl Jobs {
         }
         let added_unix_ms = proto::history::newest::time_after(current.map(|current| current.added_unix_ms), unix_ms());
         let NewImage { reference, project, user, .. } = new;
-        let image = StoredImage { name: reference.name, project, user, added_unix_ms, ..image };
+        let image =
+            StoredImage { name: reference.name, project, is_only_of_project: true, user, added_unix_ms, ..image };
         self.hold_image(&image.manifest).await?;
         self.context.event_loop.write(IMAGES.put(image.key(), &image)).await?;
         Ok(image)
@@ -109,23 +123,24 @@ impl Jobs {
         new: &NewImage,
         all: &[StoredImage],
         report: &dyn Fn(u64),
-    ) -> Result<StoredImage, NodeError> {
+    ) -> Result<ImageContent, NodeError> {
         let (blobs, dir, name) = (&self.context.blobs, self.images_dir(), &new.reference.name);
         std::fs::create_dir_all(&dir).map_err(|error| NodeError::Invalid(format!("{}: {error}", dir.display())))?;
         if let Some(archive) = new.archive {
-            return archive::store(blobs, &dir, &mut blobs.open_blob(archive)?, report);
+            return archive::store(blobs, &dir, &mut blobs.open_blob(archive)?, report).map(ImageContent::Read);
         }
         let engine = engine.map_err(|why| {
             let remedy = "use a node with an engine, or add a file from docker save with --file";
             NodeError::Invalid(format!("{} cannot read images ({why}); {remedy}", self.context.name))
         })?;
-        let (me, stored) = (self.context.me.to_string(), new.reference.find(all).filter(|_| new.may_use_stored));
-        let replaces = |local: &LocalImage, stored: &StoredImage| {
-            stored.is_replaced_by(&comparable_id(local, &stored.architecture), &archive::in_utc(&local.built), &me)
-        };
-        let local = match (engine.image(name), stored) {
-            (Ok(Some(local)), Some(stored)) if replaces(&local, stored) => local,
-            (_, Some(stored)) => return Ok(stored.clone()),
+        let me = self.context.me.to_string();
+        let local = match (engine.image(name), &new.stored) {
+            (Ok(Some(local)), Some(stored)) => match choose(&local, &me, new, stored, all) {
+                ImageChoice::OfEngine => local,
+                ImageChoice::Stored(chosen) => return Ok(ImageContent::Stored(chosen.clone())),
+                ImageChoice::Unclear => return Err(unclear(&self.context.name, stored)),
+            },
+            (_, Some(stored)) => return Ok(ImageContent::Stored(stored.clone())),
             (local, None) => local?.map_or_else(|| pull(&engine, &new.reference), Ok)?,
         };
         // Other nodes may have the files, but they may also be gone.
@@ -138,7 +153,7 @@ impl Jobs {
             Some(same) => same.clone(),
             None => engine.save(&local.id, |archive| archive::store(blobs, &dir, archive, report))??,
         };
-        Ok(StoredImage { engine_id: local.id, node: me, ..content })
+        Ok(ImageContent::Read(StoredImage { engine_id: local.id, node: me, ..content }))
     }
 
     /// Makes all files of an image durable on this node.
@@ -227,6 +242,33 @@ impl Jobs {
             }
         }
     }
+}
+
+fn choose<'a>(
+    local: &LocalImage,
+    node: &str,
+    new: &NewImage,
+    stored: &'a StoredImage,
+    all: &'a [StoredImage],
+) -> ImageChoice<'a> {
+    let of_engine = EngineImage {
+        id: &comparable_id(local, &stored.architecture),
+        built: &archive::in_utc(&local.built),
+        node,
+        user: &new.user,
+        project: &new.project,
+        is_users_engine: new.is_users_engine,
+    };
+    of_engine.choose(stored, all)
+}
+
+fn unclear(node: &str, stored: &StoredImage) -> NodeError {
+    let name = &stored.name;
+    NodeError::Invalid(format!(
+        "the engine of {node} has a later build of {name}, which may be a colleague's; \
+         write {} for the stored image, or store that build with: fnode image add {name}",
+        stored.reference()
+    ))
 }
 
 fn pull(engine: &Engine, reference: &Reference) -> Result<LocalImage, NodeError> {

@@ -1,12 +1,16 @@
 //! Container images: their names, the documents of stored images, and what a job in a container requires of its node.
 //! `docs/design/containers.md` explains the design.
 
+mod choice;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::choice::{EngineImage, ImageChoice, WrittenImage};
 use crate::history::collection::Collection;
 pub use crate::model::gpus::GPUS_LABEL;
 pub use crate::model::job::Image;
 use crate::model::role::JsonText;
+use crate::scope::SHELF;
 use crate::{ContentId, GroupSpec};
 
 /// The collection with one [`StoredImage`] for each version of each name.
@@ -35,6 +39,9 @@ pub struct StoredImage {
     pub layers: u32,
     pub bytes: u64,
     pub project: String,
+    /// False up to release 0.6.0, in which all projects shared the names. Such a version is also on the shelf.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_of_project: bool,
     pub user: String,
     /// The node from whose engine it came. Empty if it came from a file.
     pub node: String,
@@ -100,10 +107,10 @@ impl Reference {
         }
     }
 
-    /// The version with this id, or else the one that was added last.
+    /// The version of `project` with this id, or else the one that was added last.
     #[must_use]
-    pub fn find<'a>(&self, stored: &'a [StoredImage]) -> Option<&'a StoredImage> {
-        let versions = stored.iter().filter(|image| self.matches(image));
+    pub fn find_in<'a>(&self, project: &str, stored: &'a [StoredImage]) -> Option<&'a StoredImage> {
+        let versions = stored.iter().filter(|image| self.matches(image) && image.is_in(project));
         versions.max_by_key(|image| (image.added_unix_ms, &image.manifest))
     }
 
@@ -124,17 +131,26 @@ impl StoredImage {
         self.manifest.get(..ID_DIGITS).unwrap_or_default()
     }
 
-    /// `NAME@ID`, which is also the name of its document.
+    /// `NAME@ID`.
     #[must_use]
-    pub fn key(&self) -> String {
+    pub fn reference(&self) -> String {
         format!("{}@{}", self.name, self.id())
     }
 
-    /// Whether a submission on `node` uses the image with the same name in its engine instead of this one. An old image
-    /// on one machine must not replace what a colleague has built since then.
+    /// The name of its document. The name of an image has no space.
     #[must_use]
-    pub fn is_replaced_by(&self, engine_id: &str, built: &str, node: &str) -> bool {
-        engine_id != self.engine_id && (node == self.node || built > self.built.as_str())
+    pub fn key(&self) -> String {
+        if self.is_only_of_project { format!("{} {}", self.reference(), self.project) } else { self.reference() }
+    }
+
+    /// The projects in which its name means it.
+    pub fn projects(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.project.as_str()).chain((!self.is_only_of_project).then_some(SHELF))
+    }
+
+    #[must_use]
+    pub fn is_in(&self, project: &str) -> bool {
+        self.projects().any(|own| own == project)
     }
 }
 
@@ -225,18 +241,10 @@ mod tests {
     #[test]
     fn a_name_means_the_version_that_was_added_last() {
         let all = [stored("a:1", "1", 5), stored("a:1", "2", 9), stored("a:2", "3", 20)];
-        let find = |text: &str| Reference::parse(text).expect("valid").find(&all);
+        let find = |text: &str| Reference::parse(text).expect("valid").find_in(SHELF, &all);
         assert_eq!((find("a:1"), find("a:1@111111111111")), (Some(&all[1]), Some(&all[0])));
         assert_eq!((find("a"), find("a:2@111111111111")), (None, None));
         assert_eq!(find(&Image::from(&all[0]).reference()), Some(&all[0]));
-    }
-
-    #[test]
-    fn an_older_image_of_another_machine_replaces_nothing() {
-        let text = str::to_owned;
-        let image = StoredImage { engine_id: text("1"), built: text("2026"), node: text("a"), ..stored("a:1", "1", 5) };
-        assert!(image.is_replaced_by("2", "2027", "b") && image.is_replaced_by("2", "2025", "a"));
-        assert!(!image.is_replaced_by("2", "2025", "b") && !image.is_replaced_by("1", "2027", "a"));
     }
 
     #[test]
