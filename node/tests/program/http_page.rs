@@ -69,7 +69,7 @@ fn a_link_works_once_and_the_cookie_alone_only_reads() {
     );
     assert_eq!([status("POST /pause", &with_key), status("POST /page/links", &with_key)], [200, 403]);
     assert_eq!(status("GET /jobs", &format!("{cookie}Sec-Fetch-Site: same-site\r\n")), 401);
-    node.ok(&["page", "--end"]);
+    node.ok(&["page", "--end-all"]);
     assert_eq!(status("GET /jobs", &with_key), 401);
 }
 
@@ -251,6 +251,6 @@ fn websockets_to_tools_are_limited_and_end_with_the_sessions() {
     let mut open: Vec<_> = (0..128).map(|_| open_stream(&node, "/", &headers)).collect();
     assert!(open.iter().all(|(_, status)| status == "101"));
     assert_eq!(open_stream(&node, "/", &headers).1, "409");
-    node.ok(&["page", "--end"]);
+    node.ok(&["page", "--end-all"]);
     open[0].0.read_to_end(&mut Vec::new()).expect("the node closes the connection");
 }

@@ -301,5 +301,5 @@ class Workspaces(cases.Nodes):
         self.assertIn("can open workspace notes", self.refusal("open", "notes", FNODE_USER="eve"))
         self.assertIn("not from a job", other.run("fnode workspace open notes"))
         self.assertIn("cannot name a workspace", self.refusal("start", "a.b"))
-        self.lab.run("alpha", "page", "--end")
+        self.lab.run("alpha", "page", "--end-all")
         self.assertEqual(browser.request("/shell/")[0], 401)

@@ -78,8 +78,10 @@ pub struct SessionInfo {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct EndSessionsQuery {
-    /// Only the sessions of this person. Empty: all.
+    /// The person whose sessions end.
     pub user: String,
+    /// Whether the sessions of everybody end. Either this or `user` is required.
+    pub all: bool,
 }
 
 /// A table of jobs with its filter, order and columns, which all nodes store under a name.

@@ -18,8 +18,9 @@ use crate::output::screen::short_ids;
 use crate::output::time::date;
 
 pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
-    if let Some(user) = &args.end {
-        let path = format!("/page/sessions{}", query(&[("user", user.clone())]));
+    if args.end.is_some() || args.end_all {
+        let whose = query(&[("user", args.end.clone().unwrap_or_default()), ("all", args.end_all.to_string())]);
+        let path = format!("/page/sessions{whose}");
         let done: Done = client.delete(&path).await?;
         return output.finish(&done, |done| done.done.clone());
     }

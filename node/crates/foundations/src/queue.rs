@@ -9,10 +9,10 @@ use api::Done;
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
 use cli::client::{Client, segment};
-use cli::error::CliError;
+use cli::error::{CliError, message};
 use cli::exit::Exit;
 use cli::jobs::follow;
-use cli::output::Printer;
+use cli::output::{Printer, say};
 
 /// Maximum time to wait until a job has stopped. A job has some seconds before it is killed, and its end must be
 /// written to the log.
@@ -57,37 +57,43 @@ pub(crate) async fn stop(mut client: Client, config: &str, job: &str) -> Result<
     }
 }
 
-/// `foundations clear-queue`: stops all waiting jobs of all projects.
+/// `foundations clear-queue`: stops all waiting jobs of all projects that the user may stop, and names the others.
 pub(crate) async fn clear(mut client: Client) -> Result<Exit, AtlasError> {
     let mut removed = 0;
-    // All pages are read before jobs are changed, because changes would move jobs between pages.
+    let mut refusals = Vec::new();
+    for (id, jobs) in queued(&mut client).await? {
+        match client.post::<Done>(&format!("/jobs/{}/stop", segment(&id)), &()).await {
+            Ok(_) => removed += jobs,
+            // The job has ended in the meantime.
+            Err(error) if error.has_code(ErrorCode::Conflict) => {}
+            Err(error @ CliError::Refused(_)) => {
+                refusals.push(format!("Job {id} stays in the queue: {}", message(&error)))
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    print(&format!("Removed {removed} job(s) from queue"))?;
+    refusals.iter().for_each(|refusal| say(refusal));
+    Ok(if refusals.is_empty() { Exit::Done } else { Exit::Failed })
+}
+
+/// The ids of all that waits, each with its number of jobs.
+async fn queued(client: &mut Client) -> Result<Vec<(String, u64)>, CliError> {
+    let mut queued = Vec::new();
     for line in client.all_jobs("/jobs", &[("state", "queued"), ("all", "true")]).await? {
         match &line.array {
-            None if line.state == JobStatus::Queued => removed += stop_queued(&mut client, &line.id).await?,
+            None if line.state == JobStatus::Queued => queued.push((line.id, 1)),
             // Some jobs of the array wait while others run.
             Some(counts) if counts.queued > 0 && counts.queued < counts.total => {
-                let members = format!("/jobs/{}/members", segment(&line.id));
-                for member in client.all_jobs(&members, &[("state", "queued")]).await? {
-                    removed += stop_queued(&mut client, &member.id).await?;
-                }
+                let path = format!("/jobs/{}/members", segment(&line.id));
+                let members = client.all_jobs(&path, &[("state", "queued")]).await?;
+                queued.extend(members.into_iter().map(|member| (member.id, 1)));
             }
-            Some(counts) if counts.queued > 0 => {
-                let jobs = counts.total;
-                removed += stop_queued(&mut client, &line.id).await? * jobs;
-            }
+            Some(counts) if counts.queued > 0 => queued.push((line.id, counts.total)),
             _ => {}
         }
     }
-    print(&format!("Removed {removed} job(s) from queue"))
-}
-
-/// Returns the number of stopped jobs: 1, or 0 if the job had already ended.
-async fn stop_queued(client: &mut Client, id: &str) -> Result<u64, CliError> {
-    match client.post::<Done>(&format!("/jobs/{}/stop", segment(id)), &()).await {
-        Ok(_) => Ok(1),
-        Err(error) if error.has_code(ErrorCode::Conflict) => Ok(0),
-        Err(error) => Err(error),
-    }
+    Ok(queued)
 }
 
 /// `foundations delete job`.

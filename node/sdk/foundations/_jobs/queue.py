@@ -46,7 +46,8 @@ def cancel_queued_jobs(list_of_job_ids: Iterable[str]) -> Dict[str, bool]:
     """Cancels jobs that have not started yet.
 
     :param list_of_job_ids: complete ids of jobs.
-    :returns: for each id, whether the job was cancelled. False for jobs that have started or do not exist.
+    :returns: for each id, whether the job was cancelled. False for jobs that have started or do not exist, and for
+        those that you may not change.
     :raises DaemonError: no daemon runs.
 
     Example::
@@ -62,7 +63,8 @@ def archive_jobs(list_of_job_ids: Iterable[str]) -> Dict[str, bool]:
     """Hides jobs that have ended in lists. Their data stays.
 
     :param list_of_job_ids: complete ids of jobs.
-    :returns: for each id, whether the job is hidden now. False for jobs that have not ended or do not exist.
+    :returns: for each id, whether the job is hidden now. False for jobs that have not ended or do not exist, and for
+        those that you may not change.
     :raises DaemonError: no daemon runs.
 
     Example::
@@ -92,8 +94,8 @@ def _for_each(
         except NotFoundError:
             results[job_id] = False
         except RefusedError as error:
-            # The state of the job has changed since it was read, or the id is invalid.
-            if error.code not in ("conflict", "ambiguous", "bad_input"):
+            # The state of the job has changed since it was read, the id is invalid, or the job is a colleague's.
+            if error.code not in ("conflict", "ambiguous", "bad_input", "forbidden"):
                 raise
             results[job_id] = False
     return results

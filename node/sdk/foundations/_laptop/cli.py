@@ -557,7 +557,15 @@ def _wait(options: argparse.Namespace) -> int:
     _end_at_ctrl_c()
     deadline = math.inf if options.timeout is None else time.monotonic() + options.timeout
     kind, codes = "job" if options.any else options.kind, []
-    works = [_connect().resolve(name, kind=kind, run="true") for name in options.job]
+    works = []
+    for name in options.job:
+        try:
+            works.append(_connect().resolve(name, kind=kind, run="true"))
+        except RefusedError as error:
+            if options.any or len(options.job) == 1:
+                raise
+            _say(str(error))
+            codes.append(1)
     for rivals in [works] if options.any else [[work] for work in works]:
         code = None
         if rivals[0]["kind"] != "job" and not kind:

@@ -15,6 +15,7 @@ from foundations._versions.assets import Version
 
 from .. import _keys
 from .._days import within_days
+from .._deleting import delete_each
 from .._differences import ExplainsMissing, also_named, also_ordered, field_alias, refuse
 
 if TYPE_CHECKING:
@@ -176,8 +177,8 @@ class FileHandler(ExplainsMissing):
 
     def delete_remote_files(self, date_from: date | None = None, date_to: date | None = None) -> None:
         """Deletes all datasets and models of the project, or those whose newest version was added on these days."""
-        for info in within_days(self._files(True), lambda info: info.modified_at, date_from, date_to, "files"):
-            _keys.ASSETS[info.data_type].remove(info.reference.partition("@")[0])
+        files = within_days(self._files(True), lambda info: info.modified_at, date_from, date_to, "files")
+        delete_each(files, lambda info: _keys.ASSETS[info.data_type].remove(info.reference.partition("@")[0]))
 
     def download_file(self, key: str) -> str | None:
         """The same as `Environment.get_file`, but the file does not become an input of the experiment."""

@@ -14,6 +14,7 @@ from foundations._errors import NotFoundError, RefusedError
 from foundations._jobs.deployment import Deployment
 
 from .._days import within_days
+from .._deleting import delete_each
 from .._differences import ExplainsMissing, also_named, field_alias, refuse, refuse_action
 from ..schema import JobInput, run_options
 
@@ -199,8 +200,8 @@ class JobHandler(ExplainsMissing):
         owner = calling_user(), self.env.project
         own = [job for job in self.list_jobs() if (job.metadata["user"], job.metadata["project"]) == owner]
         deployed = (job for job in own if _is_deployed(_client.default().job(job.id)))
-        for job in within_days(deployed, lambda job: job.created_at, date_from, date_to, "jobs that you have deployed"):
-            self.delete_job(job.id)
+        jobs = within_days(deployed, lambda job: job.created_at, date_from, date_to, "jobs that you have deployed")
+        delete_each((job.id for job in jobs), self.delete_job)
 
     def schedule_job(self, job_input: JobInput, cron_string: str, **options: Any) -> str:
         """Runs a job regularly, and returns the name of the schedule.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Optional
 from foundations import _console, services
 from foundations._errors import NotFoundError, RefusedError
 
+from .._deleting import delete_each
 from .._differences import ExplainsMissing, refuse_action
 from ..schema import ServiceInput, run_options
 from .job_handler import LACKING_FIELDS, calling_user, not_in_project, simplified
@@ -123,9 +124,8 @@ class ServiceHandler(ExplainsMissing):
     def delete_services(self) -> None:
         """Deletes the services of this user in the project."""
         user = calling_user()
-        for service in self.list_services():
-            if service._info["user"] == user:
-                service.remove()
+        own = [service for service in self.list_services() if service._info["user"] == user]
+        delete_each(own, Service.remove)
 
     def _find(self, name: str) -> Service:
         """The service with this id, or with the id that `deploy_service` makes from this display name."""

@@ -120,6 +120,9 @@ pub struct StoppedWork {
     pub waiting: u64,
     /// Names of the user's services with replicas. They go on.
     pub services: Vec<String>,
+    /// For each job that the caller may not stop, the reason. These jobs go on.
+    #[serde(default)]
+    pub refusals: Vec<String>,
     /// The result in one sentence, for people.
     pub done: String,
 }

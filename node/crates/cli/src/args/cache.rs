@@ -108,13 +108,13 @@ pub struct CachePurgeArgs {
     #[arg(value_name = "KEY", value_parser = values::cache_key, group = "which", conflicts_with_all = ["function", "project", "user", "dry_run"])]
     pub(crate) key: Option<String>,
     /// All results of this function, written as package.module.name
-    #[arg(long, value_name = "NAME", group = "which")]
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new(), group = "which")]
     pub(crate) function: Option<String>,
     /// All results that were computed for this project
     #[arg(long, value_name = "PROJECT", value_parser = values::project, group = "which")]
     pub(crate) project: Option<String>,
     /// All results that were computed for this user
-    #[arg(long, value_name = "USER", group = "which")]
+    #[arg(long, value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new(), group = "which")]
     pub(crate) user: Option<String>,
     /// Only show what would be removed
     #[arg(long)]

@@ -315,8 +315,9 @@ pub struct ListArgs {
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    #[command(flatten)]
-    pub(crate) which: ExplainArgs,
+    /// Id, unique prefix or name
+    #[arg(value_name = "JOB", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) job: String,
     /// Do not ask at a terminal before a kept job is deleted
     #[arg(long, short)]
     pub(crate) yes: bool,

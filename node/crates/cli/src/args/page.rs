@@ -57,10 +57,13 @@ pub struct PageArgs {
     /// Print a token for programs instead of a link. It is valid for a year
     #[arg(long)]
     pub(crate) token: bool,
-    /// End all sessions, links and tokens of a person on this node [default: of everybody]
-    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "",
+    /// End all sessions, links and tokens of a person on this node
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new(),
           conflicts_with_all = ["print", "stay", "invite", "token"])]
     pub(crate) end: Option<String>,
+    /// End the sessions, links and tokens of everybody on this node
+    #[arg(long, conflicts_with_all = ["print", "stay", "invite", "token", "end"])]
+    pub(crate) end_all: bool,
 }
 
 /// The part of a link after `#`, which begins with `/`, or the name of a job. Characters that could end an attribute of

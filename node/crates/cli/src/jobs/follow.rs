@@ -276,8 +276,20 @@ pub(crate) async fn wait_to_end(
     let deadline = limit.map(|(limit, _)| Instant::now() + limit);
     let mut exit = Exit::Done;
     for id in ids {
-        let id = &find_job(&mut client, id).await?;
-        let Some(waited) = interruptible(wait(&mut client, id, deadline)).await else { return Ok(detached(id)) };
+        let (id, waited) = match find_job(&mut client, id).await {
+            Ok(id) => match interruptible(wait(&mut client, &id, deadline)).await {
+                Some(waited) => (id, waited),
+                None => return Ok(detached(&id)),
+            },
+            Err(error) => (id.clone(), Err(error)),
+        };
+        if ids.len() > 1
+            && let Err(error @ CliError::Refused(_)) = &waited
+        {
+            say(&format!("fnode: {}", crate::error::message(error)));
+            exit = if exit == Exit::Done { Exit::Failed } else { exit };
+            continue;
+        }
         let Some(job) = waited? else {
             say(&format!("fnode: job {id} has not ended in time and continues; wait for it with: fnode job wait {id}"));
             return Ok(limit.map_or(Exit::Failed, |(_, exit)| exit));

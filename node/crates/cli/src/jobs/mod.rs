@@ -631,7 +631,7 @@ pub(crate) async fn delete(
     args: &crate::args::DeleteArgs,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    let id = find_job(&mut client, &args.which.job).await?;
+    let id = find_job(&mut client, &args.job).await?;
     let path = format!("/jobs/{}", segment(&id));
     if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;

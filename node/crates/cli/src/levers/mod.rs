@@ -11,7 +11,7 @@ use crate::client::{Client, query, segment};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::change_each;
-use crate::output::{Printer, fields, print_done};
+use crate::output::{Printer, clean, fields, print_done, say};
 use crate::values::seconds_text;
 
 impl From<ResourceArgs> for EditRequest {
@@ -56,8 +56,12 @@ pub(crate) async fn stop(mut client: Client, args: StopWorkArgs, output: Printer
     }
     let options = query(&[("project", project.unwrap_or_default()), ("dry_run", dry_run.to_string())]);
     let work: StoppedWork = client.post(&format!("/users/{}/stop{options}", segment(&user)), &()).await?;
-    output.finish(&work, |work| {
+    output.print(&work, |work| {
         let listed = work.jobs.iter().filter(|_| dry_run);
         listed.chain([&work.done]).map(String::as_str).collect::<Vec<_>>().join("\n")
-    })
+    })?;
+    for refusal in &work.refusals {
+        say(&format!("fnode: {}", clean(refusal, &[])));
+    }
+    Ok(if work.refusals.is_empty() { Exit::Done } else { Exit::Failed })
 }

@@ -54,7 +54,7 @@ pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Pri
         SweepCommand::Pause(args) => print_done(&change(&mut client, &args.sweep, "pause", &()).await?, output),
         SweepCommand::Stop(args) => print_done(&change(&mut client, &args.sweep, "stop", &()).await?, output),
         SweepCommand::Delete(mut args) => {
-            args.which.job = details(&mut client, &args.which.job).await?.line.id;
+            args.job = details(&mut client, &args.job).await?.line.id;
             super::jobs::delete(client, &args, output).await
         }
         SweepCommand::Resume(args) => resume(client, &args, output).await,

@@ -95,7 +95,7 @@ impl Sessions {
             return Err(ErrorBody::new(
                 ErrorCode::Conflict,
                 "this node has too many sessions",
-                "end them: fnode page --end",
+                "end them: fnode page --end-all",
             ));
         }
         let secret = new_secret();

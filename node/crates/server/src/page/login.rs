@@ -105,6 +105,11 @@ pub(crate) async fn end_all(
     RouterState { api, page, .. }: RouterState,
     ValidQuery(query): ValidQuery<EndSessionsQuery>,
 ) -> ApiResult<Done> {
+    if query.user.is_empty() != query.all {
+        return Err(
+            ErrorBody::bad_input("it is unclear whose sessions end", "send either user=NAME or all=true").into()
+        );
+    }
     page.tools.clear();
     let count = blocking(move || page.sessions.end(&query.user)).await?;
     Ok(done("remove", To::Node(api.node.me()), format!("sessions, links and tokens that no longer work: {count}")))

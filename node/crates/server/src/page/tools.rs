@@ -102,7 +102,7 @@ impl Tools {
         }
         let permit = self.websockets.clone().try_acquire_owned().map_err(|_| {
             let message = format!("this node already has {WEBSOCKETS_MAX} WebSockets to tools");
-            ErrorBody::new(ErrorCode::Conflict, message, "close some tabs, or run: fnode page --end")
+            ErrorBody::new(ErrorCode::Conflict, message, "close some tabs, or run: fnode page --end-all")
         })?;
         let tool = hyper::upgrade::on(&mut response);
         let copy = async move {

@@ -42,6 +42,7 @@ pub(super) async fn stop(
     let (groups, mut work) = blocking(move || unfinished(&handle, name, project)).await?;
     let jobs = format!("{} running and {} waiting jobs of {user}{place}", work.running, work.waiting);
     work.done = match (groups.is_empty(), dry_run) {
+        (true, _) if !work.refusals.is_empty() => format!("you may stop none of the jobs of {user}{place}"),
         (true, _) => format!("{user} has no jobs to stop{place}"),
         (false, true) => format!("{jobs} would be stopped"),
         (false, false) => format!("{jobs} will be stopped"),
@@ -90,7 +91,10 @@ fn unfinished(
             services.extend(revision.iter().map(|(_, _, service)| service.clone()));
             continue;
         }
-        rights::require_owner(&format!("job {group}"), &spec.user, &spec.project)?;
+        if let Err(ApiError(refusal)) = rights::require_owner(&format!("job {group}"), &spec.user, &spec.project) {
+            work.refusals.push(format!("job {group} goes on: {}", refusal.message));
+            continue;
+        }
         work.running += u64::from(record.tally.running);
         work.waiting += spec.len().saturating_sub(u64::from(record.tally.running) + u64::from(record.tally.ended()));
         groups.push(group);
