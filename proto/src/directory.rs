@@ -1,6 +1,7 @@
 //! The edge of a job's directory: what lies beside it, and how its changes come back into the user's directory.
 
 pub mod appending;
+pub mod private;
 pub mod units;
 
 use crate::model::blob::FileKind;
@@ -19,10 +20,10 @@ pub const INPUTS_FILE: &str = ".fnode-inputs";
 const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-report ended given gpu-share-exceeded \
     gpu-share-unenforced linked log log.times marks note paused points pruned restored runtime_info series tmp track warned work";
 
-/// Whether a file only carries the permissions or the times of the others. Users get those, and never see the file.
+/// Whether a file only carries the permissions, the readers or the times of the others. Users get those, and never see the file.
 #[must_use]
 pub fn is_metadata_file(path: &str) -> bool {
-    path == MODES_FILE || path == ORDER_FILE
+    path == MODES_FILE || path == ORDER_FILE || path == private::PRIVATE_FILE
 }
 
 #[must_use]

@@ -2,6 +2,7 @@
 //! them. So everything that reads the files of a job uses [`FileList`], which tells them apart.
 
 use crate::directory::is_metadata_file;
+use crate::directory::private::PrivateFiles;
 use crate::model::blob::{ContentId, FileKind, Manifest, ManifestFile};
 
 /// Unrelated files below this size in bytes are often equal, such as those with `{}` or one number.
@@ -57,6 +58,12 @@ impl FileList {
         });
         let artifacts = sorted(placed);
         Self { submitted, written, artifacts }
+    }
+
+    /// The list without these submitted files, and without these outputs.
+    #[must_use]
+    pub fn without(self, submitted: &PrivateFiles, outputs: &PrivateFiles) -> Self {
+        Self { submitted: submitted.hide(self.submitted), written: outputs.hide(self.written), ..self }
     }
 
     /// The role of a path of this list.

@@ -144,10 +144,3 @@ class Help(support.Case):
                 cli.main(arguments)
             self.assertIn("commands:\n Daily work\n  run ", output.getvalue())
             self.assertCountEqual(re.findall(r"(?m)^  (\w\S+)  +[A-Z]", output.getvalue()), list(commands))
-
-
-class Warnings(support.Case):
-    def test_credentials_are_recognized_by_their_names(self):
-        usual = ".env conf/.env.local prod.env .netrc hf_token.txt secrets.yaml secrets.py .aws/config keys/tls.pem"
-        others = ".env.example tokenizer.json special_tokens_map.json env.py environment.yml id_rsa.pub env/model.pt"
-        self.assertEqual([path for path in (usual + " " + others).split() if slips._is_credential(path)], usual.split())

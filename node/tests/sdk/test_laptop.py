@@ -281,11 +281,9 @@ class Commands(Lab):
         self.assertIn("--gpu-memory", self.laptop("submit", "--help").stdout)
         self.assertIn("requirements.txt", self.laptop("submit", "--active-env", "--", "true", code=2).stderr)
         self.assertIn("not a command on a laptop", self.laptop("start", code=2).stderr)
-        self.write("p/.gitignore", ".env\n")
-        self.write("p/.env", "A=1")
         self.write("p/run.sh", "echo\n", newline="\r\n")
         warnings = self.laptop("submit", "p", "--", "sh", "run.sh").stderr
-        self.assertRegex(warnings, r"(?s)run.sh has Windows line ends.*git ignores \.env")
+        self.assertRegex(warnings, "run.sh has Windows line ends")
 
     def test_parameters_in_lists_are_those_of_the_program(self):
         def columns(table):

@@ -123,16 +123,15 @@ class Inputs(NodesCase):
         self.assertEqual(self.lines(job), ["weightsupperlower"])
         self.assertIn("cannot be read", self.fnode("model", "add", "tiny", "hub/snapshots/main").stderr)
 
-    def test_ignored_credentials_and_large_directories_get_a_warning(self):
+    def test_large_ignored_directories_get_a_warning(self):
         self.start("a")
         for path in (".env", "tokenizer.json", "wandb/run/big", "committed.pem"):
             self.write(path, "x")
         os.truncate(self.project / "wandb/run/big", 101 << 20)
         self.write(".gitignore", ".env\nwandb/\n*.json\n")
-        credentials, large = [
+        (large,) = [
             line for line in self.fnode("submit", "--", "true").stderr.splitlines() if "warning" in line
         ]
-        self.assertRegex(credentials, r"git ignores \.env, but .*\.fnodeignore.*--secret")
         self.assertRegex(large, r"git ignores wandb \(101")
         self.write(".fnodeignore", ".env\nwandb/\n")
         self.assertNotIn("warning", self.fnode("submit", "--", "true").stderr)

@@ -53,6 +53,7 @@ pub enum Change {
 pub enum JobFollower {
     Search,
     Writers,
+    PrivateFiles,
 }
 
 /// Receives the changes since its creation.
@@ -88,7 +89,7 @@ pub(crate) struct Changes {
     #[default(broadcast::Sender::new(CHANGES_MAX))]
     pub(crate) all: broadcast::Sender<Change>,
     /// For each [`JobFollower`]. `None` if it does not read the changes, or if some were missed.
-    jobs: Mutex<[Option<BTreeSet<JobId>>; 2]>,
+    jobs: Mutex<[Option<BTreeSet<JobId>>; 3]>,
     /// Grows whenever a job of an array may have been archived, restored or deleted.
     pub(crate) hidings: AtomicU64,
     #[default(broadcast::Sender::new(TRANSITIONS_MAX))]
@@ -153,7 +154,7 @@ impl Changes {
     pub(crate) fn note_all(&self) {
         self.count.fetch_add(1, Ordering::Relaxed);
         self.hidings.fetch_add(1, Ordering::Relaxed);
-        *lock(&self.jobs) = [None, None];
+        *lock(&self.jobs) = [None, None, None];
         *lock(&self.people_names) = None;
         self.people.send_modify(|count| *count += 1);
         let _ = self.all.send(Change::Anything);
@@ -165,6 +166,11 @@ impl Changes {
 
     pub(crate) fn take_jobs(&self, follower: JobFollower) -> Option<BTreeSet<JobId>> {
         lock(&self.jobs)[follower as usize].replace(BTreeSet::new())
+    }
+
+    /// Lets the follower read all records again.
+    pub(crate) fn forget_jobs(&self, follower: JobFollower) {
+        lock(&self.jobs)[follower as usize] = None;
     }
 
     pub(crate) fn take_people(&self) -> Option<BTreeSet<String>> {

@@ -69,6 +69,11 @@ impl NodeHandle {
     }
 
     #[must_use]
+    pub fn private_hashes(&self) -> &Arc<crate::private_files::PrivateHashes> {
+        &self.jobs.private_hashes
+    }
+
+    #[must_use]
     pub fn backups(&self) -> &Arc<Backups> {
         &self.backups
     }

@@ -38,6 +38,7 @@ mod peer_messages;
 mod peer_requests;
 mod peer_server;
 mod people;
+pub mod private_files;
 mod recent_ends;
 mod records;
 pub(crate) mod replication;

@@ -4,6 +4,8 @@
 //! Each controller lies beside the routes of its feature. It follows the changes of the log, asks `rules` what to do,
 //! and does it with the functions of these routes, so the same checks apply as to a user's request.
 
+mod private_files;
+
 use daemon::NodeHandle;
 use tokio::task::JoinSet;
 
@@ -18,5 +20,6 @@ pub fn start(node: &NodeHandle) -> JoinSet<()> {
     tasks.spawn(as_node(schedules::controller::run(node.clone())));
     tasks.spawn(as_node(webhooks::controller::run(node.clone())));
     tasks.spawn(workspaces::controller::run(node.clone()));
+    tasks.spawn(as_node(private_files::run(node.clone())));
     tasks
 }

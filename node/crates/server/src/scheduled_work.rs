@@ -43,3 +43,15 @@ pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(String, String, WorkRequest)
     }
     Ok(all)
 }
+
+/// The bundles of all schedules, each with its user. Blocks.
+pub(crate) fn bundles(node: &NodeHandle) -> Result<Vec<(proto::ContentId, String)>, NodeError> {
+    let mut all = Vec::new();
+    for (_, schedule) in SCHEDULES.all(node)? {
+        let work = WORK.get(node, schedule.id)?;
+        let Some(request) = work.and_then(|work| WorkRequest::deserialize(&work["request"]).ok()) else { continue };
+        let manifests = request.jobs().into_iter().filter_map(|job| job.bundle.parse().ok());
+        all.extend(manifests.map(|manifest| (manifest, schedule.user.clone())));
+    }
+    Ok(all)
+}

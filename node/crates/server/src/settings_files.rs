@@ -105,7 +105,13 @@ pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<FileSe
         return Ok(FileSettings::new());
     };
     let manifest = node.replication().fetch_manifest(bundle.manifest).await?;
-    let paths = candidates(spec);
+    let mut paths = candidates(spec);
+    paths.retain(|path| manifest.get(path).is_some());
+    if !paths.is_empty() {
+        // All readers of a job see its parameters.
+        let private = rights::private::of_directory(node, &manifest).await?;
+        paths.retain(|path| !private.contains(path));
+    }
     let files: Vec<_> = paths.iter().filter_map(|path| manifest.get(path)).take(RECORDED_FILES_MAX).collect();
     let mut by_file = Vec::new();
     for file in files {

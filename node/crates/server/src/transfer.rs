@@ -62,7 +62,7 @@ pub async fn receive(node: &NodeHandle, body: Body, wanted: Option<ContentId>) -
         };
         file.write_all(&chunk).map_err(|source| upload_error(&home, source))?;
     }
-    blocking(move || match spilled {
+    let stored = blocking(move || match spilled {
         None => {
             check_content(wanted, ContentId::of(&held))?;
             Ok::<_, ApiError>((blobs.put_bytes(&held)?, held.len() as u64))
@@ -72,8 +72,10 @@ pub async fn receive(node: &NodeHandle, body: Body, wanted: Option<ContentId>) -
             check_content(wanted, found)?;
             Ok((found, size))
         }
-    })
-    .await
+    });
+    let (content, size) = stored.await?;
+    crate::auth::rights::private::allow(node, [content]);
+    Ok((content, size))
 }
 
 fn new_file(home: &Home) -> Result<tempfile::NamedTempFile, ApiError> {

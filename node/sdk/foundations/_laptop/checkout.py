@@ -49,6 +49,10 @@ def add_checkout(root: str, entries: dict[str, Entry]) -> dict[str, Any] | None:
     info["is_dirty"] = is_unknown or bool(changes) or any(path in entries for path in (untracked or "").split("\0"))
     if changes:
         entries[DIFF_FILE] = Entry.of_text(changes)
+        heads = (re.match(r"diff --git a/(.*) b/\1\n", section) for section in sections)
+        changed = [head[1] for head in heads if head is not None] + huge
+        if any(entries[path].is_private for path in changed if path in entries):
+            entries[DIFF_FILE].make_private()
         info["diff"] = {"size": entries[DIFF_FILE].size, "is_cut": changes.startswith(_LEFT_OUT)}
     builds = (entry for path, entry in entries.items() if path.rpartition("/")[2] in ("pyproject.toml", "setup.py"))
     if any(entry.source and _VERSION_TOOLS.search(pathlib.Path(str(entry.source)).read_bytes()) for entry in builds):

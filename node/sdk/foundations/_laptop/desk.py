@@ -41,7 +41,9 @@ def _scripts(request: dict[str, Any], entries: dict[str, Entry]) -> str:
 def add_repository(root: str, entries: dict[str, Entry]) -> None:
     if not os.path.isdir(repository := os.path.join(root, ".git")):
         raise ConfigurationError(f"--git finds no directory .git in {root}; submit the top of a clone, and use --chdir")
-    entries.update((f".git/{path}", entry) for path, entry in listing.list_bundle(repository).items())
+    added = {f".git/{path}": entry for path, entry in listing.list_entries(repository).items()}
+    listing.note_privacy(root, added)
+    entries.update(added)
 
 
 def add_order_of_times(request: dict[str, Any], entries: dict[str, Entry]) -> None:

@@ -10,6 +10,7 @@ from .._errors import ConfigurationError
 from . import text
 
 FILE = ".fnodeignore"
+_ANY_DIRECTORY = "(?:.*/)?"
 # An escape, a set of characters, `**` with its slash, or any other character.
 _TOKEN = re.compile(r"\\.|\[(?:[!^].|[^!^])[^\]]*\]|\*\*/?|.", re.DOTALL)
 
@@ -20,6 +21,8 @@ class Patterns:
     def __init__(self, prefix: str) -> None:
         self._prefix = prefix
         self._rules: list[tuple[re.Pattern[str], bool, bool]] = []
+        # Two expressions for all patterns: for the names of files, and for whole paths. Most paths match neither.
+        self._any: tuple[re.Pattern[str], re.Pattern[str]] | None = None
 
     def add(self, line: str) -> None:
         """:raises ValueError: the pattern is invalid."""
@@ -34,14 +37,32 @@ class Patterns:
             glob = "**/" + glob
         expression = ".*" if glob in ("**", "**/") else _translate(_bytewise(glob + "/*" * glob.endswith("/**")))
         self._rules.append((re.compile(expression, re.DOTALL), includes, is_for_directories))
+        self._any = None
 
     def includes(self, path: str, is_directory: bool) -> bool | None:
         """What the last matching pattern says. None if none matches."""
-        below = _bytewise(path[len(self._prefix) :]) if self._rules else ""
+        if not self._rules:
+            return None
+        below = _bytewise(path[len(self._prefix) :])
+        names, paths = self._any = self._any or self._joined()
+        if not names.fullmatch(below.rpartition("/")[2]) and not paths.fullmatch(below):
+            return None
         for pattern, includes, is_for_directories in reversed(self._rules):
             if (is_directory or not is_for_directories) and pattern.fullmatch(below):
                 return includes
         return None
+
+    def _joined(self) -> tuple[re.Pattern[str], re.Pattern[str]]:
+        names: list[str] = []
+        paths: list[str] = []
+        for pattern, _, _ in self._rules:
+            start, rest = pattern.pattern[: len(_ANY_DIRECTORY)], pattern.pattern[len(_ANY_DIRECTORY) :]
+            # Only a slash, a dot or a set of characters can reach beyond one name.
+            if start == _ANY_DIRECTORY and not re.search(r"[/.]|\[\^|\\x", re.sub(r"\[\^/\]|\\\.", "", rest)):
+                names.append(rest)
+            else:
+                paths.append(pattern.pattern)
+        return re.compile("|".join(names), re.DOTALL), re.compile("|".join(paths), re.DOTALL)
 
 
 def read(root: str, prefix: str) -> Patterns:
@@ -109,7 +130,7 @@ def _translate(glob: str) -> str:
         elif token.startswith("**"):
             is_whole_name = not groups[-1][-1] or glob[found.start() - 1] == "/"
             if is_whole_name and token == "**/":
-                piece = "(?:.*/)?"
+                piece = _ANY_DIRECTORY
             elif is_whole_name and groups[-1][-1] and is_in_braces and glob[found.end() :].startswith((",", "}")):
                 piece = ".*"
             else:

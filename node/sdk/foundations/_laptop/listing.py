@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import posixpath
 import re
@@ -10,7 +11,7 @@ from dataclasses import dataclass
 
 from .. import _system
 from .._errors import ConfigurationError, SubmissionError
-from . import ignore
+from . import ignore, private_files
 
 FILES_MAX = 100_000
 LEFT_OUT = frozenset(
@@ -23,6 +24,7 @@ _ESCAPE_BASE = 0x10FF00
 _JUNCTION = 0xA0000003
 # As in `proto/src/directory.rs`.
 FETCHED_MARK, MODES_FILE, ORDER_FILE = ".fnode-fetched", ".fnode.modes", ".fnode.order"
+PRIVATE_FILE = ".fnode.private"
 # What a fetch has put beside a path that was taken.
 _SECOND_VERSION = re.compile(r"\.fnode-[0-9a-fA-F]{8}[0-9.-]*$")
 
@@ -39,15 +41,55 @@ class Entry:
     target: str = ""
     # Known after the upload.
     content: str = ""
+    # The permissions of a file, except on Windows.
+    mode: int | None = None
+    privacy: private_files.Privacy | None = None
 
     @classmethod
     def of_text(cls, text: str) -> Entry:
         data = text.encode()
         return cls("file", data, len(data))
 
+    @property
+    def is_private(self) -> bool:
+        return self.privacy is not None and self.privacy.is_private
+
+    def make_private(self) -> None:
+        self.privacy = private_files.Privacy(True, {})
+
 
 def list_bundle(root: str, may_be_empty: bool = False) -> dict[str, Entry]:
     """The entries of the directory by their paths, with ``/`` between names. `root` must have no links in its path."""
+    found = list_entries(root, may_be_empty)
+    note_privacy(root, found)
+    return found
+
+
+def note_privacy(root: str, entries: dict[str, Entry]) -> None:
+    empty = {path for path, entry in entries.items() if entry.kind == "empty_directory"}
+    for path, privacy in private_files.find(root, {path: it.mode for path, it in entries.items()}, empty).items():
+        entries[path].privacy = privacy
+
+
+def add_private_list(entries: dict[str, Entry]) -> None:
+    """Adds the file that tells the node which entries are private, if the bundle needs one."""
+    entries.pop(PRIVATE_FILE, None)
+    special = [entry.privacy for entry in entries.values() if entry.privacy is not None]
+    if not special:
+        return
+    paths = private_files.shortest_paths({path: entry.is_private for path, entry in entries.items()})
+    # The order of the times has the names of all files.
+    if paths and ORDER_FILE in entries:
+        paths.add(ORDER_FILE)
+    modes = {to_manifest(path): mode for privacy in special for path, mode in privacy.modes.items()}
+    listed: dict[str, object] = {"paths": sorted(map(to_manifest, paths))}
+    if modes:
+        listed["modes"] = dict(sorted(modes.items()))
+    entries[PRIVATE_FILE] = Entry.of_text(json.dumps(listed, ensure_ascii=False, separators=(",", ":")))
+
+
+def list_entries(root: str, may_be_empty: bool = False) -> dict[str, Entry]:
+    """Like `list_bundle`, but no entry is private yet."""
     found: dict[str, Entry] = {}
     pending = [("", [ignore.read(root, "")])]
     while pending:
@@ -120,7 +162,7 @@ def _is_left_out(item: os.DirEntry[str], is_directory: bool) -> bool:
         return item.name in LEFT_OUT or any(
             os.path.isfile(os.path.join(item.path, it)) for it in ("pyvenv.cfg", FETCHED_MARK)
         )
-    return item.name in (".DS_Store", FETCHED_MARK, MODES_FILE, ORDER_FILE) or item.name.endswith(".pyc")
+    return item.name in (".DS_Store", FETCHED_MARK, MODES_FILE, ORDER_FILE, PRIVATE_FILE) or item.name.endswith(".pyc")
 
 
 def _entry(root: str, path: str, item: os.DirEntry[str]) -> Entry:
@@ -138,7 +180,7 @@ def _entry(root: str, path: str, item: os.DirEntry[str]) -> Entry:
 
 def _file(source: str, status: os.stat_result) -> Entry:
     if _system.IS_POSIX:
-        return Entry("file", source, status.st_size, bool(status.st_mode & stat.S_IXUSR))
+        return Entry("file", source, status.st_size, bool(status.st_mode & stat.S_IXUSR), mode=status.st_mode & 0o777)
     # Windows has no such permission, so the content decides.
     with open(source, "rb") as file:
         return Entry("file", source, status.st_size, file.read(4).startswith((b"#!", b"\x7fELF")))

@@ -2,27 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import ntpath
-import os
 import pathlib
 import posixpath
 import re
-from typing import Callable, Iterator, Sequence
+from typing import Iterator, Sequence
 
 from .. import _system
-from . import ignore, text
+from . import private_files, text
 from .listing import Entry
 
 _LARGE_BYTES = 100 << 20
-_CREDENTIAL_MAX = 64 << 10
-# The names of `looks_like_credential` in `node/crates/cli/src/submit/bundle_warnings.rs`.
-_CREDENTIAL = re.compile(
-    r"(^|[\W_])(secrets?|credentials?|token|passwords?|apikey|env)([^\w/][^/]*|_[^/]*)?$"
-    r"|(netrc|\.(envrc|npmrc|pypirc|pgpass|pem|key|p12|pfx))$|(^|/)(id_(rsa|ecdsa|ed25519)|kaggle\.json|kubeconfig)$"
-    r"|(api.key|service.account)[^/]*$|(^|/)(\.ssh|\.aws|\.?secrets)/"
-)
-_NO_CREDENTIAL = re.compile(r"(^|/)(?!secret|credential)[^/]*\.(py|h|js)$|\.(example|sample|template|pub)$")
 
 
 def for_linux(command: Sequence[str], root: str, entries: dict[str, Entry]) -> list[str]:
@@ -80,15 +70,10 @@ def about_files(root: str, entries: dict[str, Entry], data: Sequence[str]) -> It
     if links:
         remedy = f"to run only on nodes that have it, add --data {entries[links[0]].target}"
         yield f"the target of {text.listed(links)} is not copied; {remedy}"
-    suspects = [path for path, entry in entries.items() if 0 < entry.size <= _CREDENTIAL_MAX and _is_credential(path)]
-    ignored_part = _ignored_by_git(root)
-    credentials = sorted(filter(ignored_part, suspects))
-    if credentials:
-        remedy = "leave credentials out with .fnodeignore, and pass them with --secret"
-        yield f"git ignores {text.listed(credentials)}, but the job gets a copy that your colleagues can read; {remedy}"
+    git = private_files.GitPatterns(root)
     sizes: dict[str, int] = {}
     for path, entry in entries.items() if sum(it.size for it in entries.values()) >= _LARGE_BYTES else ():
-        part = ignored_part(path)
+        part = git.ignored_part(path)
         if part:
             part = (posixpath.dirname(path) or path) if part == path else part
             sizes[part] = sizes.get(part, 0) + entry.size
@@ -96,36 +81,3 @@ def about_files(root: str, entries: dict[str, Entry], data: Sequence[str]) -> It
     if large:
         remedy = "leave out what it does not need with .fnodeignore"
         yield f"git ignores {text.listed(large)}, but the job gets a copy; {remedy}"
-
-
-def _is_credential(path: str) -> bool:
-    return bool(_CREDENTIAL.search(path.lower())) and not _NO_CREDENTIAL.search(path.lower())
-
-
-def _ignored_by_git(root: str) -> Callable[[str], str]:
-    """A function that returns the beginning of a path that a ``.gitignore`` excludes, or an empty text."""
-    here = pathlib.Path(root)
-    top = next((above for above in (here, *here.parents) if (above / ".git").exists()), here)
-    start = "".join(name + "/" for name in here.relative_to(top).parts)
-    known: dict[str, ignore.Patterns] = {}
-
-    def patterns(prefix: str) -> ignore.Patterns:
-        if prefix not in known:
-            known[prefix] = ignore.Patterns(prefix)
-            # What a `!pattern` of `.fnodeignore` includes is sent on purpose.
-            for path in filter(os.path.isfile, (top / prefix / ".gitignore", top / prefix / ignore.FILE)):
-                with contextlib.suppress(ValueError):
-                    for line in text.read(str(path)).split("\n"):
-                        known[prefix].add(line)
-        return known[prefix]
-
-    def ignored_part(path: str) -> str:
-        above, prefix = [], ""
-        for name in (start + path).split("/"):
-            above.append(patterns(prefix))
-            if len(prefix) >= len(start) and ignore.excludes(above, prefix + name, prefix + name != start + path):
-                return prefix[len(start) :] + name
-            prefix += name + "/"
-        return ""
-
-    return ignored_part

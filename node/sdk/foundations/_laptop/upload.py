@@ -65,6 +65,7 @@ class Memory:
 
 def send_bundle(transport: HttpsTransport, entries: dict[str, Entry]) -> tuple[dict[str, Any], int]:
     """Makes the node have the bundle, and sets the content ids. Returns its ``BundleResponse`` and the bytes sent."""
+    listing.add_private_list(entries)
     with contextlib.closing(Memory(transport.login.cluster)) as memory:
         files = [(_digest(entry, memory), entry) for entry in entries.values() if entry.kind == "file"]
         distinct = dict(files)

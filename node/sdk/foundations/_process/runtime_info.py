@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 # Maximum time in seconds for all calls of git together.
 _GIT_MAX_S = 1.0
+_DIFF = "diff --no-ext-diff --no-textconv --no-color --no-renames --src-prefix=a/ --dst-prefix=b/ HEAD"
 # Maximum length of the recorded diff in characters. All runtime information must fit into a line of 64 KiB.
 DIFF_MAX = 40 << 10
 # Maximum number of bytes that are read from git. A character has at most four bytes.
@@ -97,15 +98,42 @@ def git_state(directory: str) -> Dict[str, Any]:
     state: Dict[str, Any] = {"git_commit": commit}
     branch = _run_git(directory, deadline, "rev-parse", "--abbrev-ref", "HEAD")
     remote = _run_git(directory, deadline, "config", "--get", "remote.origin.url")
-    diff = _run_git(directory, deadline, "diff", "--no-ext-diff", "--no-textconv", "--no-color", "HEAD")
+    whole_diff = _run_git(directory, deadline, *_DIFF.split()) or ""
+    diff = _without_closed_files(whole_diff, directory)
     if branch and branch != "HEAD":
         state["git_branch"] = branch
     if remote:
         state["git_remote"] = without_password(remote)
     if diff:
         state["git_diff"] = diff[:DIFF_MAX]
-        state["git_diff_truncated"] = len(diff) > DIFF_MAX
+        state["git_diff_truncated"] = len(diff) > DIFF_MAX or diff != whole_diff
     return state
+
+
+def _without_closed_files(diff: str, directory: str) -> str:
+    """Leaves out the changes of files that other accounts may not read, because all readers of a job see its record."""
+    if not diff or not IS_POSIX:
+        return diff
+    import re
+
+    from .._project_file import top_of_repository
+
+    top = top_of_repository(directory) or directory
+    kept = []
+    for section in re.split("(?m)^(?=diff --git )", diff):
+        head = re.match(r"diff --git a/(.*) b/\1\n", section)
+        if head is not None and not _is_closed(top, head[1]):
+            kept.append(section)
+    return "".join(kept)
+
+
+def _is_closed(top: str, path: str) -> bool:
+    place = top
+    for name in path.split("/"):
+        place = os.path.join(place, name)
+        if os.path.exists(place) and not os.stat(place).st_mode & (0o001 if os.path.isdir(place) else 0o004):
+            return True
+    return False
 
 
 def without_password(remote: str) -> str:
@@ -134,7 +162,7 @@ def _run_git(directory: str, deadline: float, *arguments: str) -> Optional[str]:
     try:
         process = subprocess.Popen(
             # Otherwise `git diff` locks the index, and the lock stays if git is killed.
-            ["git", "-c", "diff.autoRefreshIndex=false", *arguments],
+            ["git", "-c", "diff.autoRefreshIndex=false", "-c", "core.quotepath=off", *arguments],
             cwd=directory,
             env=dict(os.environ, GIT_OPTIONAL_LOCKS="0", GIT_TERMINAL_PROMPT="0"),
             stdin=subprocess.DEVNULL,

@@ -6,12 +6,13 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use crate::directories::private_files::{DiskPrivacy, ListedPath};
 use crate::directories::walk::{Rules, WalkedKind, walk};
 use crate::error::PackError;
 use crate::store::space::statvfs_free;
 
 /// The result of [`archive()`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct Archived {
     /// Number of copied files and links.
     pub files: u64,
@@ -19,6 +20,9 @@ pub struct Archived {
     pub bytes: u64,
     /// Number of files that were not copied, because they exceed the limit or are not readable.
     pub left_out: u64,
+    /// The path of each entry, with the time of its last write in nanoseconds. It is 0 unless the entry is a file.
+    pub entries: Vec<(String, i64)>,
+    pub privacy: DiskPrivacy,
 }
 
 /// Copies the files that a bundle of `from` would contain to the directory `to`, up to a total of `max` bytes. Shares
@@ -34,7 +38,11 @@ pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> 
         odd += 1;
         Ok(())
     })?;
+    let real = fs::canonicalize(from).map_err(|source| PackError::Unreadable { path: from.to_owned(), source })?;
+    archived.privacy = DiskPrivacy::read(&real, &Vec::from_iter(all.iter().map(ListedPath::from)));
     for found in all {
+        let written_ns = if let WalkedKind::File { stamp, .. } = found.kind { stamp.mtime_ns } else { 0 };
+        archived.entries.push((found.path.clone(), written_ns));
         let (source, target) = (found.file(from), found.file(to));
         let copied = match (found.kind, target.parent().map(fs::create_dir_all)) {
             (_, Some(Err(error))) => Err(error),

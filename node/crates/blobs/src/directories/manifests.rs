@@ -45,8 +45,8 @@ pub(super) fn skeleton(found: &[WalkedEntry]) -> Manifest {
     let files = found.iter().map(|entry| ManifestFile {
         path: entry.path.clone(),
         kind: match &entry.kind {
-            WalkedKind::File { stamp, executable } => {
-                FileKind::File { content: ContentId([0; 32]), size: stamp.size, executable: *executable }
+            WalkedKind::File { stamp, mode } => {
+                FileKind::File { content: ContentId([0; 32]), size: stamp.size, executable: mode & 0o100 != 0 }
             }
             WalkedKind::Link(target) => FileKind::Link(target.clone()),
             WalkedKind::EmptyDirectory => FileKind::EmptyDirectory,

@@ -3,11 +3,13 @@
 pub(crate) mod archive;
 pub(crate) mod data;
 pub(crate) mod decoded;
+mod git_ignored;
 pub(crate) mod ignore_files;
 pub(crate) mod linked;
 pub(crate) mod links;
 pub(crate) mod manifests;
 pub(crate) mod outputs;
+pub(crate) mod private_files;
 pub(crate) mod scan;
 pub(crate) mod stat_cache;
 pub(crate) mod survey;

@@ -11,6 +11,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use proto::directory::private::PRIVATE_FILE;
 use proto::model::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
 
@@ -245,7 +246,7 @@ fn removed(made: &JobDirectory, found: &[WalkedEntry], original: Vec<&ManifestFi
         found.peek().is_some_and(|&other| other == path)
     };
     let gone = original.into_iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
-    gone.map(|was| was.path.clone()).collect()
+    gone.filter(|was| was.path != PRIVATE_FILE).map(|was| was.path.clone()).collect()
 }
 
 /// Whether an entry no longer exists. If a link replaced its directory, the entry counts as removed, because the file
@@ -262,8 +263,8 @@ fn is_unchanged(entry: &WalkedEntry, original: &Manifest, cache: &StatCache) -> 
     match (&entry.kind, original.get(&entry.path).map(|was| &was.kind)) {
         (WalkedKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
         (WalkedKind::Link(now), Some(FileKind::Link(then))) => now == then,
-        (WalkedKind::File { stamp, executable: now }, Some(FileKind::File { content, executable: then, .. })) => {
-            now == then && cache.get(&entry.path, stamp) == Some(*content)
+        (WalkedKind::File { stamp, mode }, Some(FileKind::File { content, executable, .. })) => {
+            (mode & 0o100 != 0) == *executable && cache.get(&entry.path, stamp) == Some(*content)
         }
         _ => false,
     }

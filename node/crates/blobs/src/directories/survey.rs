@@ -13,6 +13,7 @@ use proto::{ByteSize, ContentId, Manifest};
 use crate::directories::data::Listing;
 use crate::directories::links::{OutsideLinks, list};
 use crate::directories::manifests::{check_names, existing_directory};
+use crate::directories::private_files::{DiskPrivacy, ListedPath};
 use crate::directories::scan::PackProgress;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::times::{RECENT_NS, name_of_edit};
@@ -36,6 +37,8 @@ pub struct DirSurvey {
     /// The modification times of the files that were edited in the last seconds, in nanoseconds. A node lets two
     /// versions of a file share a second if their edits do, so that its job need not wait for the next one.
     pub recent_edits: BTreeMap<String, i64>,
+    /// Empty for a dataset or a model.
+    pub privacy: DiskPrivacy,
 }
 
 /// Hashes the files that a bundle of `dir` would contain. Files whose stat matches the stat cache in the file `cache`
@@ -61,9 +64,15 @@ pub fn survey(
         found.sort_by(|one, other| one.path.cmp(&other.path));
         found.dedup_by(|one, other| one.path == other.path);
     }
-    let listing = Listing::of(dir, found, taken_ns)?;
+    let paths = Vec::from_iter(found.iter().map(ListedPath::from));
+    let listing = Listing::of(dir.clone(), found, taken_ns)?;
     check_names(&listing.root, &listing.scan.manifest)?;
-    hash_all(listing, hash_start, cache, free, progress)
+    std::thread::scope(|scope| {
+        let privacy = scope.spawn(move || DiskPrivacy::read(&dir, &paths));
+        let surveyed = hash_all(listing, hash_start, cache, free, progress)?;
+        let privacy = privacy.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok(DirSurvey { privacy, ..surveyed })
+    })
 }
 
 /// Like [`survey`], for a dataset or a model.
@@ -100,7 +109,8 @@ fn hash_all(
     }
     read?;
     let (recent_edits, manifest) = (recent_edits(&listing.scan.found), listing.scan.manifest);
-    Ok(DirSurvey { dir: listing.root, encoded: codec::encode(&manifest), manifest, recent_edits })
+    let encoded = codec::encode(&manifest);
+    Ok(DirSurvey { dir: listing.root, encoded, manifest, recent_edits, privacy: DiskPrivacy::default() })
 }
 
 fn recent_edits(found: &[WalkedEntry]) -> BTreeMap<String, i64> {

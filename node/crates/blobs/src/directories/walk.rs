@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ignore::gitignore::Gitignore;
 use ignore::{DirEntry, WalkBuilder};
+use proto::directory::private::PRIVATE_FILE;
 use proto::directory::{FETCHED_MARK, INPUTS_FILE, MODES_FILE, ORDER_FILE};
 use proto::model::blob::{os_path, path_text};
 
@@ -84,7 +85,7 @@ impl WalkedEntry {
 }
 
 pub(super) enum WalkedKind {
-    File { stamp: Stamp, executable: bool },
+    File { stamp: Stamp, mode: u32 },
     Link(String),
     EmptyDirectory,
 }
@@ -359,7 +360,7 @@ fn is_link_to_input(entry: &DirEntry) -> bool {
 }
 
 fn is_left_out_file(name: &[u8]) -> bool {
-    [DEFAULT_FILE, FETCHED_MARK, MODES_FILE, ORDER_FILE].iter().any(|own| own.as_bytes() == name)
+    [DEFAULT_FILE, FETCHED_MARK, MODES_FILE, ORDER_FILE, PRIVATE_FILE].iter().any(|own| own.as_bytes() == name)
         || name.ends_with(b".pyc")
 }
 
@@ -387,8 +388,7 @@ pub(super) fn kind_of(
 ) -> Result<WalkedKind, PackError> {
     let kind = meta.file_type();
     if kind.is_file() {
-        let executable = meta.permissions().mode() & 0o100 != 0;
-        return Ok(WalkedKind::File { stamp: Stamp::of(meta), executable });
+        return Ok(WalkedKind::File { stamp: Stamp::of(meta), mode: meta.permissions().mode() & 0o777 });
     }
     if kind.is_symlink() {
         let target = read_link().map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;

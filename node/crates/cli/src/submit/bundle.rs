@@ -2,7 +2,7 @@
 //! have are sent.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::Method;
 use hyper::body::Frame;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use local::selection::shared;
+use proto::directory::ORDER_FILE;
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::model::blob::FileKind;
 use proto::model::codec;
 use proto::{ContentId, Manifest, ManifestFile};
@@ -121,7 +124,10 @@ impl HashedDirectory {
     ) -> Result<Sent, CliError> {
         let dir = &self.surveyed.dir;
         let mut bundle = Bundle { files, generated: BTreeMap::new() };
+        let mut private = private_files(&self.surveyed, &bundle.files)?;
         let checkout = self.checkout.as_ref().map(|scan| bundle.add_diff(scan));
+        let has_private_changes = |list: &PrivateFiles| self.checkout.iter().any(|scan| scan.has_changes_in(list));
+        let is_diff_private = private.as_ref().is_some_and(has_private_changes);
         if job.packages() == Packages::Active {
             let active = self.active.take().map_or_else(|| ActiveEnvironment::read(dir), Ok)?;
             if job.python.is_empty() && job.image.is_none() {
@@ -132,19 +138,36 @@ impl HashedDirectory {
         }
         let is_committed = checkout.as_ref().is_some_and(|checkout| !checkout.is_dirty);
         if let Some(text) = super::desk::order_of_times(dir, &bundle.files, job, is_committed) {
-            bundle.add(proto::directory::ORDER_FILE, text);
+            bundle.add(ORDER_FILE, text);
         }
         if let Some(text) = description(dir, &bundle.files) {
             bundle.add(exec::environment::DESCRIPTION_FILE, text);
+        }
+        if let Some(list) = &mut private {
+            // The order of the times has the names of all files.
+            let is_order_private = !list.is_empty();
+            for (path, is_private) in [(checkout::DIFF_FILE, is_diff_private), (ORDER_FILE, is_order_private)] {
+                list.paths.extend((is_private && bundle.files.get(path).is_some()).then(|| path.to_owned()));
+            }
+            bundle.add(PRIVATE_FILE, codec::to_text(list));
         }
         if let Some(last) = self.last.as_ref().filter(|last| last.files == bundle.files) {
             return Ok(last.clone());
         }
         // The user can still interrupt the upload.
-        messages.warn(bundle_warnings::ignored_by_git(dir, &bundle.files));
+        messages.warn(bundle_warnings::large_and_ignored(dir, &bundle.files));
         let sent = Sent { checkout, ..store(client, dir, bundle, is_quiet).await? };
         Ok(self.last.insert(sent).clone())
     }
+}
+
+/// Which of the chosen `files` only their user may read. `None` if the bundle needs no such list.
+fn private_files(surveyed: &DirSurvey, files: &Manifest) -> Result<Option<PrivateFiles>, CliError> {
+    let DirSurvey { dir, privacy, .. } = surveyed;
+    let (patterns, start) = shared::patterns(dir).map_err(CliError::Wrong)?;
+    let tracked = if privacy.has_ignored() { shared::tracked_despite_patterns(dir) } else { BTreeSet::new() };
+    let paths = files.files.iter().map(|file| file.path.as_str());
+    Ok(privacy.list(paths, &tracked, blobs::file_matcher(&patterns, start)))
 }
 
 struct Bundle {

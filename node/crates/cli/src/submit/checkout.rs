@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use proto::Manifest;
+use proto::directory::private::PrivateFiles;
 use proto::model::job::CHECKOUT_TEXT_MAX;
 
 use super::large_diff::{self, DiffSection};
@@ -176,6 +177,11 @@ impl CheckoutScan {
         };
         let wanted: Vec<&DiffSection> = self.diff.iter().filter(is_wanted).collect();
         (!wanted.is_empty()).then(|| large_diff::joined(&wanted))
+    }
+
+    /// Whether the diff shows lines of a private file.
+    pub(crate) fn has_changes_in(&self, private: &PrivateFiles) -> bool {
+        self.diff.iter().filter_map(DiffSection::path).any(|path| private.contains(path))
     }
 
     /// Whether the bundle contains an untracked file.

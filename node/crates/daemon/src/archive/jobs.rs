@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use proto::directory::private::PRIVATE_FILE;
 use proto::history::event::{AttemptFinished, LogRef};
 use proto::history::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord, Marks};
 use proto::model::blob::FileKind;
@@ -20,6 +21,7 @@ use serde::Serialize;
 use super::upload_queue::{Subject, UploadTask};
 use super::{ArchiveFailure, Archives, Ran};
 use crate::error::NodeError;
+use crate::private_files;
 use local::home::ARTIFACTS_DIR;
 use objects::key;
 use proto::model::place::{EndPoint, Place, VARIABLES};
@@ -194,6 +196,18 @@ pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &Uplo
     let outputs = manifest(archives, finished.outputs).await?;
     let tracked = manifest(archives, tracked).await?;
     let mut items: Vec<Item> = log_item(archives, finished.log.as_ref())?.into_iter().collect();
+    let outputs = match outputs.zip(group.submitted.as_ref()) {
+        Some(((bundle, files), submitted)) => {
+            // Whoever can read the archive could read them.
+            let blobs = &archives.context.blobs;
+            let (private, _) = private_files::of_outputs(&archives.replication, blobs, &submitted.spec, &files).await?;
+            let list = files.get(PRIVATE_FILE).cloned();
+            let mut files = private.hide(files);
+            files.files.extend(list);
+            Some((bundle, files))
+        }
+        None => None,
+    };
     items.extend(outputs.iter().flat_map(|(bundle, manifest)| items_of(Area::Outputs, *bundle, manifest)));
     items.extend(tracked.iter().flat_map(|(bundle, manifest)| items_of(Area::Tracked, *bundle, manifest)));
     put_all(archives, task, attempt.job, items).await?;

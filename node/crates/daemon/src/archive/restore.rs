@@ -1,8 +1,10 @@
 //! Restores files from an archive if no node has them any more. All files are verified: the cluster's log contains the
 //! hashes of the manifests, and these contain the hashes of the files.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::history::record::JobRecord;
 use proto::model::codec;
 use proto::model::job::BundleRef;
@@ -130,20 +132,30 @@ async fn recall(
     if ContentId::of(&bytes) != bundle.manifest {
         return Err(altered(&name));
     }
-    let manifest: Manifest = codec::decode(&bytes).map_err(|_| altered(&name))?;
+    let mut manifest: Manifest = codec::decode(&bytes).map_err(|_| altered(&name))?;
     manifest.check().map_err(|_| altered(&name))?;
     let blobs = archives.context.blobs.clone();
     blocking(move || Ok(blobs.put_bytes(&bytes)?)).await?;
     let mut done = FetchProgress { bytes_total: manifest.total_bytes(), ..FetchProgress::default() };
-    for file in &manifest.files {
+    // An archive has the list of the private files, and not the files.
+    let mut private = PrivateFiles::default();
+    let (list, others): (Vec<_>, Vec<_>) = manifest.files.iter().partition(|file| file.path == PRIVATE_FILE);
+    let mut lost = BTreeSet::new();
+    for file in list.into_iter().chain(others) {
         let proto::model::blob::FileKind::File { content, size, .. } = file.kind else { continue };
-        if archives.context.blobs.has(content) != Some(size) {
+        if private.contains(&file.path) {
+            lost.extend(archives.context.blobs.has(content).is_none().then(|| file.path.clone()));
+        } else if archives.context.blobs.has(content) != Some(size) {
             let name = format!("{dir}/{}", area.name(&file.path, content));
             restore_file(archives, place, &name, (content, size)).await.map_err(|error| of_job(job, error))?;
+        }
+        if file.path == PRIVATE_FILE {
+            private = archives.context.blobs.listed_private_files(&manifest)?.unwrap_or_default();
         }
         done.bytes_done += size;
         progress(done);
     }
+    manifest.files.retain(|file| !lost.contains(&file.path));
     Ok(manifest)
 }
 

@@ -122,6 +122,7 @@ pub(super) fn store_files(
     let (mut manifest, incomplete) = save.add_to(run, merged(left, &of_all_ranks), is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&run.context.home, run), "");
     let manifest = edge::with_modes(run, manifest, &made, &modes)?;
+    let manifest = edge::with_private_files(run, manifest)?;
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&run.context.blobs.promising(), &manifest)?) };
     note_skipped(run, "output not stored", &made);

@@ -47,6 +47,7 @@ use crate::jobs::accounts::Accounts;
 use crate::jobs::attempt::processes::JobProcesses;
 use crate::jobs::tracks::tracking::Tracks;
 use crate::machine::Machine;
+use crate::private_files::PrivateHashes;
 use crate::replication::Replication;
 use crate::versions::Versions;
 use crate::workspaces::Workspaces;
@@ -60,6 +61,7 @@ pub struct Jobs {
     pub(crate) context: Arc<Context>,
     replication: Arc<Replication>,
     pub(crate) versions: Arc<Versions>,
+    pub(crate) private_hashes: Arc<PrivateHashes>,
     open_runs: OpenRuns,
     pub(crate) archives: Arc<Archives>,
     pub(crate) machine: Machine,
@@ -149,6 +151,7 @@ impl Jobs {
             short_paths: prepare::short_paths::ShortPaths::new(context.home.clone()),
             own_home: attempt::homes::of_node(&context.home),
             workspaces: Arc::new(Workspaces::new(context.clone(), replication.clone(), versions.clone())),
+            private_hashes: Arc::new(PrivateHashes::new(context.clone(), replication.clone())),
             versions,
             context,
             replication,

@@ -2,6 +2,7 @@
 //! the files that it has.
 
 mod keys;
+pub mod shared;
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
@@ -9,20 +10,21 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{Response, Sse};
 use futures::future::Either;
 use futures::{Stream, StreamExt as _};
-use proto::history::record::JobRecord;
+use proto::history::record::{GroupRecord, JobRecord};
 use proto::model::job::BundleRef;
 use proto::results::FileList;
-use proto::{ContentId, JobId, Manifest, Member};
+use proto::{ContentId, GroupSpec, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::events::KEEP_ALIVE;
 use crate::auth::blocking::blocking;
+use crate::auth::rights::private;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidJson, ValidQuery};
 use crate::handlers::jobs::directory::stored_below;
 use crate::handlers::jobs::logs::{by_name, parse_attempt};
 use crate::lookup::files::StoredFiles;
-use crate::lookup::{has_ended, job_id, job_records, results};
+use crate::lookup::{has_ended, job_id, job_records, no_job, results};
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{
     BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobReadRequest, BlobResponse, BundleResponse,
@@ -37,22 +39,36 @@ use daemon::spawn;
 const EVENTS_MAX: usize = 16;
 
 pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<BundleResponse> {
+    let encoded = bytes.clone();
+    let (id, manifest) = blocking(move || {
+        let manifest: Manifest = proto::model::codec::decode(&encoded)
+            .map_err(|error| ErrorBody::bad_input(format!("the body is not a manifest: {error}"), ""))?;
+        manifest.check().map_err(|error| ErrorBody::bad_input(format!("the manifest is invalid: {error}"), ""))?;
+        Ok::<_, ApiError>((ContentId::of(&encoded), manifest))
+    })
+    .await?;
+    // The client sends these although the node has them, which shows that it has them too.
+    let withheld = private::withheld(&node, manifest.contents().map(|(content, _)| content)).await?;
+    private::allow(&node, [id]);
+    if withheld.is_empty() {
+        private::allow_bundle(&node, id);
+    }
     let blobs = node.blobs().clone();
     let dir = node.home().blobs();
     let response = blocking(move || {
-        let manifest: Manifest = proto::model::codec::decode(&bytes)
-            .map_err(|error| ErrorBody::bad_input(format!("the body is not a manifest: {error}"), ""))?;
-        manifest.check().map_err(|error| ErrorBody::bad_input(format!("the manifest is invalid: {error}"), ""))?;
         // This marks existing files as recently used, so that garbage collection does not remove them before the job
         // exists.
-        let missing: BTreeMap<ContentId, u64> = if blobs.is_whole(ContentId::of(&bytes)) {
+        let mut missing: BTreeMap<ContentId, u64> = if blobs.is_whole(id) {
             BTreeMap::new()
         } else {
             let may_have = blobs.may_have(manifest.files.len());
             manifest.contents().filter(|&(content, size)| !(may_have(content) && blobs.renew(content, size))).collect()
         };
         check_room(&dir, missing.values().sum())?;
-        let id = blobs.put_bytes(&bytes)?;
+        if !withheld.is_empty() {
+            missing.extend(manifest.contents().filter(|(content, _)| withheld.contains(content)));
+        }
+        blobs.put_bytes(&bytes)?;
         Ok::<_, ApiError>(BundleResponse {
             manifest: id.to_string(),
             total_bytes: manifest.total_bytes(),
@@ -71,15 +87,16 @@ pub(crate) async fn put(node: NodeHandle, Path(id): Path<String>, body: Body) ->
 
 pub(crate) async fn put_batch(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<BlobBatchResponse> {
     let blobs = node.blobs().clone();
-    blocking(move || {
+    let stored = blocking(move || {
         let contents = split_blobs(&bytes).filter(|contents| !contents.is_empty()).ok_or_else(|| {
             let message = format!("the body is not a list of at most {BATCH_BLOBS_MAX} blobs");
             ErrorBody::bad_input(message, "put its length before each blob, as 4 bytes in little-endian order")
         })?;
-        let contents = blobs.put_all(&contents)?.iter().map(ToString::to_string).collect();
-        Ok::<_, ApiError>(Json(BlobBatchResponse { contents }))
-    })
-    .await
+        Ok::<_, ApiError>(blobs.put_all(&contents)?)
+    });
+    let stored = stored.await?;
+    private::allow(&node, stored.iter().copied());
+    Ok(Json(BlobBatchResponse { contents: stored.iter().map(ToString::to_string).collect() }))
 }
 
 pub(crate) async fn get_batch(
@@ -92,12 +109,13 @@ pub(crate) async fn get_batch(
         );
     }
     let ids = request.contents.iter().map(|id| content_id(id)).collect::<Result<Vec<_>, _>>()?;
-    let blobs = node.blobs().clone();
+    let (blobs, withheld) = (node.blobs().clone(), private::withheld_blobs(&node, &ids).await?);
     blocking(move || {
         let mut body = Vec::new();
         for id in ids {
             // The client asks again for a blob that has another hash, and then learns the reason.
-            let bytes = blobs.read_small(id, BATCH_BYTES_MAX.saturating_sub(body.len()) as u64).unwrap_or_default();
+            let read = || blobs.read_small(id, BATCH_BYTES_MAX.saturating_sub(body.len()) as u64).unwrap_or_default();
+            let bytes = if withheld.contains(&id) { Vec::new() } else { read() };
             body.extend((bytes.len() as u32).to_le_bytes());
             body.extend(bytes);
         }
@@ -114,6 +132,9 @@ pub(crate) fn content_id(text: &str) -> Result<ContentId, ApiError> {
 
 pub(crate) async fn get(node: NodeHandle, Path(id): Path<String>) -> Result<Response, ApiError> {
     let (id, blobs) = (content_id(&id)?, node.blobs().clone());
+    if !private::withheld_blobs(&node, &[id]).await?.is_empty() {
+        return Err(BlobError::Missing(id).into());
+    }
     // The client knows the hash, so it can verify the data. If the data is wrong, it calls `check`.
     let open = move || Ok::<_, BlobError>((blobs.open_unverified(id)?, blobs.has(id).ok_or(BlobError::Missing(id))?));
     let opened = blocking(open).await?;
@@ -122,6 +143,9 @@ pub(crate) async fn get(node: NodeHandle, Path(id): Path<String>) -> Result<Resp
 
 pub(crate) async fn check(node: NodeHandle, Path(id): Path<String>) -> ApiResult<BlobCheck> {
     let (id, blobs) = (content_id(&id)?, node.blobs().clone());
+    if !private::withheld_blobs(&node, &[id]).await?.is_empty() {
+        return Ok(Json(BlobCheck { is_whole: false }));
+    }
     let is_whole = blocking(move || blobs.check(id)).await?;
     if !is_whole {
         tracing::warn!(blob = %id.short(), "a file is damaged or missing; it will be fetched again when it is needed");
@@ -134,14 +158,15 @@ pub(crate) async fn outputs(
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> ApiResult<Outputs> {
-    let StoredJobFiles { job, bundles, results } = match query.submitted {
+    let StoredJobFiles { job, spec, bundles, results } = match query.submitted {
         0 => kept(&node, &id, query.whole > 0, query.artifacts > 0, &query.attempt).await?,
         _ => submitted(&node, &id).await?,
     };
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
-        let layer = node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
+        let layer =
+            visible(&node, &spec, *bundle, node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?).await?;
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
@@ -154,6 +179,7 @@ pub(crate) async fn outputs(
             one.clear();
         }
     }
+    private::allow_listed(&node, &manifest).await?;
     Ok(Json(Outputs {
         job: job.to_string(),
         manifest: one,
@@ -163,13 +189,29 @@ pub(crate) async fn outputs(
     }))
 }
 
+/// What the caller sees of the `files` of a bundle of the job with `spec`.
+async fn visible(
+    node: &NodeHandle,
+    spec: &GroupSpec,
+    bundle: BundleRef,
+    files: Manifest,
+) -> Result<Manifest, ApiError> {
+    if spec.bundle == Some(bundle) {
+        return Ok(private::submitted(node, &spec.user, files).await?);
+    }
+    Ok(private::outputs(node, spec, files).await?)
+}
+
+fn spec_of(id: JobId, group: &GroupRecord) -> Result<Arc<GroupSpec>, ApiError> {
+    Ok(group.submitted.as_ref().ok_or_else(|| no_job(&id.to_string()))?.spec.clone())
+}
+
 pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Outputs> {
-    let id = job_id(&node, &id).await?;
-    let (group, _) = job_records(&node, id).await?;
-    let Some(bundle) = group.submitted.as_ref().and_then(|submitted| submitted.spec.bundle) else {
+    let (id, bundle, manifest) = manifest_of(&node, &id, false).await?;
+    let Some(bundle) = bundle else {
         return Err(ErrorBody::not_found(format!("job {id} runs in an empty directory"), "it has no bundle").into());
     };
-    let manifest = node.replication().fetch_manifest(bundle.manifest).await?;
+    private::allow_listed(&node, &manifest).await?;
     Ok(Json(Outputs {
         job: id.to_string(),
         manifest: bundle.manifest.to_string(),
@@ -182,6 +224,7 @@ pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> Ap
 /// Lists the outputs of a job. Unlike [`outputs`], this does not fetch their contents.
 pub(crate) async fn output_files(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Outputs> {
     let (job, bundle, manifest) = manifest_of(&node, &id, true).await?;
+    private::allow_listed(&node, &manifest).await?;
     Ok(Json(Outputs {
         job: job.to_string(),
         manifest: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
@@ -224,10 +267,11 @@ async fn manifest_of(
     let (group, job) = job_records(node, id).await?;
     let bundle = match is_output {
         true => results(node, &group, job.as_ref()).await?,
-        false => group.submitted.and_then(|submitted| submitted.spec.bundle),
+        false => group.submitted.as_ref().and_then(|submitted| submitted.spec.bundle),
     };
     let Some(bundle) = bundle else { return Ok((id, None, Manifest::default())) };
-    Ok((id, Some(bundle), node.replication().fetch_manifest(bundle.manifest).await?))
+    let (spec, files) = (spec_of(id, &group)?, node.replication().fetch_manifest(bundle.manifest).await?);
+    Ok((id, Some(bundle), visible(node, &spec, bundle, files).await?))
 }
 
 /// Fetches the files of a job to this node and streams the progress. The transfer continues if the client
@@ -250,7 +294,7 @@ pub(crate) async fn fetch_outputs(
         };
         let fetch = async {
             match wanted {
-                Either::Left(StoredJobFiles { job, bundles, results }) => {
+                Either::Left(StoredJobFiles { job, bundles, results, .. }) => {
                     for bundle in bundles {
                         node.archives().fetch_job_bundle(job, bundle, progress).await?;
                     }
@@ -271,6 +315,7 @@ pub(crate) async fn fetch_outputs(
 /// The stored files of a job.
 struct StoredJobFiles {
     job: JobId,
+    spec: Arc<GroupSpec>,
     /// Bundles with the files. Files in later bundles replace those in earlier ones.
     bundles: Vec<BundleRef>,
     /// The list of its files, if artifacts are wanted.
@@ -291,8 +336,9 @@ async fn submitted(node: &NodeHandle, id: &str) -> Result<StoredJobFiles, ApiErr
     let job = job_id(node, id).await?;
     let (group, _) = job_records(node, job).await?;
     let missing = || ErrorBody::not_found(format!("job {job} was submitted without files"), "leave out --submitted");
-    let bundles = vec![group.submitted.and_then(|it| it.spec.bundle).ok_or_else(missing)?];
-    Ok(StoredJobFiles { job, bundles, results: None })
+    let spec = spec_of(job, &group)?;
+    let bundles = vec![spec.bundle.ok_or_else(missing)?];
+    Ok(StoredJobFiles { job, spec, bundles, results: None })
 }
 
 /// Finds the files that a job created or changed. With `whole`, the submitted files are included.
@@ -337,7 +383,7 @@ async fn kept(
     if bundles.is_empty() && results.iter().all(|(_, list)| list.artifacts().files.is_empty()) {
         return Err(no_stored_files(id, job.as_ref(), has_ended));
     }
-    Ok(StoredJobFiles { job: id, bundles, results })
+    Ok(StoredJobFiles { job: id, spec: spec_of(id, &group)?, bundles, results })
 }
 
 fn no_stored_files(id: JobId, job: Option<&JobRecord>, has_ended: bool) -> ApiError {

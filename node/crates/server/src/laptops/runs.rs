@@ -1,5 +1,7 @@
 //! Tracks scripts that run on machines without a node. Their jobs are client runs, like the runs of MLflow clients.
 
+use std::collections::HashSet;
+
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::laptop::{ClientRunRequest, TrackRequest};
@@ -11,7 +13,7 @@ use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeHandle, unix_ms};
 use metrics::TrackLine;
 use proto::model::job::Ending;
-use proto::{GroupId, GroupSpec};
+use proto::{ContentId, GroupId, GroupSpec};
 
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -48,8 +50,12 @@ pub(super) async fn track(
         let message = format!("job {id} runs on a node");
         return Err(ErrorBody::bad_input(message, "use a job from POST /laptop/runs").into());
     }
-    let blobs = node.blobs().clone();
-    let lines = blocking(move || checked(&blobs, &lines)).await?;
+    let uploads = lines.lines().filter_map(|line| match metrics::parse(line.as_bytes()) {
+        Some(TrackLine::Upload(_, Some((content, _)))) => Some(content),
+        _ => None,
+    });
+    let (blobs, withheld) = (node.blobs().clone(), rights::private::withheld(node, uploads).await?);
+    let lines = blocking(move || checked(&blobs, &withheld, &lines)).await?;
     node.jobs().add_lines(id, &lines).await?;
     if let Some(code) = exit_code {
         node.jobs().add_to_job(id, Addition::End(Ending::Exited { code }, unix_ms())).await?;
@@ -58,11 +64,13 @@ pub(super) async fn track(
 }
 
 /// The lines for the host of the run. Blocks.
-fn checked(blobs: &BlobStore, lines: &str) -> Result<String, ErrorBody> {
+fn checked(blobs: &BlobStore, withheld: &HashSet<ContentId>, lines: &str) -> Result<String, ErrorBody> {
     let mut kept = String::with_capacity(lines.len());
     for line in lines.lines() {
         match metrics::parse(line.as_bytes()) {
-            Some(TrackLine::Upload(path, Some((content, size)))) if !blobs.renew(content, size) => {
+            Some(TrackLine::Upload(path, Some((content, size))))
+                if withheld.contains(&content) || !blobs.renew(content, size) =>
+            {
                 let message = format!("the content of {path:?} is not on this node");
                 return Err(ErrorBody::new(ErrorCode::Conflict, message, "send it with POST /laptop/blobs"));
             }

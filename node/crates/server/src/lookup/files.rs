@@ -5,23 +5,23 @@ use std::sync::Arc;
 use blobs::FetchProgress;
 use daemon::jobs::results::reported;
 use daemon::{NodeError, NodeHandle};
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::history::record::{GroupRecord, JobRecord};
 use proto::model::blob::FileKind;
 use proto::model::job::BundleRef;
 use proto::results::FileList;
 use proto::{ContentId, GroupSpec, JobId, Manifest};
 
-use crate::auth::rights;
+use crate::auth::rights::{self, private};
 use crate::error::ApiError;
 
-/// Where the files of a job are stored.
+/// Where the files of a job are stored. Its lists lack the private files of other users than the caller.
 pub struct StoredFiles {
     pub(crate) job: JobId,
     submitted: Option<BundleRef>,
     outputs: Option<BundleRef>,
     record: Box<JobRecord>,
-    /// Only if the outputs may have unchanged submitted files, as a part of a checkpoint.
-    with_saves: Option<Arc<GroupSpec>>,
+    spec: Arc<GroupSpec>,
 }
 
 impl StoredFiles {
@@ -32,34 +32,67 @@ impl StoredFiles {
         record: Option<JobRecord>,
     ) -> Result<Self, ApiError> {
         let outputs = super::results(node, group, record.as_ref()).await?;
-        let submitted = group.submitted.as_ref().and_then(|submitted| submitted.spec.bundle);
-        let with_saves =
-            group.submitted.as_ref().map(|it| it.spec.clone()).filter(|it| it.options.checkpoint.is_some());
-        Ok(Self { job, submitted, outputs, record: Box::new(record.unwrap_or_default()), with_saves })
+        let spec = group.submitted.as_ref().ok_or_else(|| super::no_job(&job.to_string()))?.spec.clone();
+        Ok(Self { job, submitted: spec.bundle, outputs, record: Box::new(record.unwrap_or_default()), spec })
+    }
+
+    /// Whether the outputs may have unchanged submitted files, as a part of a checkpoint.
+    fn has_saves(&self) -> bool {
+        self.spec.options.checkpoint.is_some()
     }
 
     fn is_saved(&self, path: &str) -> bool {
-        self.with_saves.as_ref().is_some_and(|spec| spec.options.is_saved(path))
+        self.has_saves() && self.spec.options.is_saved(path)
     }
 
     /// A list that may lack the submitted files, which can be many.
     pub(crate) async fn own_list(&self, node: &NodeHandle) -> Result<FileList, NodeError> {
-        self.list_with(node, self.submitted_if(node, self.with_saves.is_some()).await).await
+        self.list_with(node, self.submitted_if(node, self.has_saves()).await).await
     }
 
     /// If no node has the list, the job is restored from its archive.
     pub async fn list(&self, node: &NodeHandle) -> Result<FileList, NodeError> {
-        self.list_with(node, self.manifest(node, self.submitted).await?).await
+        let submitted = self.manifest(node, self.submitted).await?;
+        self.list_with(node, private::submitted(node, &self.spec.user, submitted).await?).await
+    }
+
+    /// The list from which a version is made, which all readers of a project get. It has a private file of the caller only
+    /// if `path` names that file, or a directory of which all is private.
+    pub async fn list_to_publish(&self, node: &NodeHandle, path: &str) -> Result<FileList, NodeError> {
+        let (list, submitted) = (self.list(node).await?, self.manifest(node, self.submitted).await?);
+        let given = private::of_directory(node, &submitted).await?;
+        let (left, _) = private::of_outputs(node, &self.spec, &self.manifest(node, self.outputs).await?).await?;
+        Ok(if given.contains(path) || left.contains(path) { list } else { list.without(&given, &left) })
+    }
+
+    /// Like [`Self::list`], for new work of `user` that runs the code of this job. Also returns which of the files stay
+    /// private. Fails if the work would lack a file.
+    pub async fn list_to_run(&self, node: &NodeHandle, user: &str) -> Result<(FileList, PrivateFiles), ApiError> {
+        private::require_files_of(node, &self.spec, user).await?;
+        let (submitted, outputs) =
+            (self.manifest(node, self.submitted).await?, self.manifest(node, self.outputs).await?);
+        let mut kept = private::of_directory(node, &submitted).await?;
+        let (left, owner) = private::of_outputs(node, &self.spec, &outputs).await?;
+        if self.spec.external_process.is_some() && owner != user && !left.is_empty() {
+            return Err(private::refusal());
+        }
+        let written = if owner == user { outputs } else { left.hide(outputs) };
+        kept.paths.extend(left.paths);
+        Ok((self.list_of(node, submitted, written).await, kept))
     }
 
     async fn list_with(&self, node: &NodeHandle, submitted: Manifest) -> Result<FileList, NodeError> {
-        let written = self.manifest(node, self.outputs).await?;
+        let written = private::outputs(node, &self.spec, self.manifest(node, self.outputs).await?).await?;
+        Ok(self.list_of(node, submitted, written).await)
+    }
+
+    async fn list_of(&self, node: &NodeHandle, submitted: Manifest, written: Manifest) -> FileList {
         // They may be on other nodes than the outputs, which are still useful.
         let artifacts = node.jobs().artifacts(&self.record).await.unwrap_or_else(|error| {
             rights::tell_caller(format!("artifacts of job {} may be missing: {error}", self.job));
             Vec::new()
         });
-        Ok(FileList::new(submitted, written, artifacts, |path| self.is_saved(path)))
+        FileList::new(submitted, written, artifacts, |path| self.is_saved(path))
     }
 
     /// The list for a search through many jobs, which must not restore archives. Submitted files are left out unless
@@ -69,6 +102,7 @@ impl StoredFiles {
             Some(outputs) => node.replication().fetch_manifest(outputs.manifest).await?,
             None => Manifest::default(),
         };
+        let outputs = private::outputs(node, &self.spec, outputs).await?;
         let submitted = self.submitted_if(node, with_submitted).await;
         Ok(FileList::new(submitted, outputs, node.jobs().artifacts(&self.record).await?, |path| self.is_saved(path)))
     }
@@ -76,7 +110,10 @@ impl StoredFiles {
     /// Empty if they are not wanted, or gone. The results of a job may be kept for longer.
     async fn submitted_if(&self, node: &NodeHandle, is_wanted: bool) -> Manifest {
         let Some(bundle) = self.submitted.filter(|_| is_wanted) else { return Manifest::default() };
-        node.replication().fetch_manifest(bundle.manifest).await.unwrap_or_else(|error| {
+        let read = async {
+            private::submitted(node, &self.spec.user, node.replication().fetch_manifest(bundle.manifest).await?).await
+        };
+        read.await.unwrap_or_else(|error| {
             tracing::debug!(job = %self.job, %error, "cannot list the submitted files");
             Manifest::default()
         })
@@ -99,7 +136,16 @@ impl StoredFiles {
 
     async fn manifest(&self, node: &NodeHandle, bundle: Option<BundleRef>) -> Result<Manifest, NodeError> {
         let Some(bundle) = bundle else { return Ok(Manifest::default()) };
-        match node.replication().fetch_manifest(bundle.manifest).await {
+        let read = async {
+            let files = node.replication().fetch_manifest(bundle.manifest).await?;
+            let list = files.get(PRIVATE_FILE).filter(|_| Some(bundle) == self.outputs);
+            let list = Manifest { files: Vec::from_iter(list.cloned()), removed: Vec::new() };
+            if !list.files.is_empty() {
+                node.replication().fetch_blobs(&Vec::from_iter(list.contents()), |_| {}).await?;
+            }
+            Ok(files)
+        };
+        match read.await {
             Err(NodeError::Unreachable(_)) => node.archives().fetch_job_bundle(self.job, bundle, |_| {}).await,
             manifest => manifest,
         }

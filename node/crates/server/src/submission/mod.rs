@@ -99,6 +99,7 @@ async fn derive(
     earlier: Option<&GroupSpec>,
 ) -> Result<GroupSpec, ApiError> {
     let request = &mut request.clone();
+    rights::private::require_bundle(node, &request.bundle, &user).await?;
     reuse::narrow(node, request).await?;
     let (mut after, mut optional) = (Vec::with_capacity(request.after.len()), Vec::new());
     for dependency in &request.after {

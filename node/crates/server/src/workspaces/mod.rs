@@ -177,12 +177,18 @@ pub(crate) async fn files(
     ValidQuery(query): ValidQuery<WorkspaceFilesQuery>,
 ) -> ApiResult<Outputs> {
     let stored = find_own(&node, &name).await?;
+    if !rights::private::sees_files_of(&stored.workspace.user) {
+        let message = format!("only {} can get the files of workspace {name}", stored.workspace.user);
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user for them").into());
+    }
     let (id, series) = (find_save(&stored, &query.save)?, collection(stored.workspace.id));
     if let Polled::Running(_) = node.versions().hold(series.name(), id, FETCH_WAIT).await? {
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Busy, message, "repeat the request").into());
     }
     let manifest = node.replication().fetch_manifest(id).await?;
+    let manifest = rights::private::submitted(&node, &stored.workspace.user, manifest).await?;
+    rights::private::allow_listed(&node, &manifest).await?;
     Ok(Json(Outputs {
         job: stored.workspace.job.to_string(),
         manifest: id.to_string(),

@@ -7,7 +7,7 @@ pub(super) mod spare;
 pub(super) mod tests;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown, symlink};
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
+use proto::directory::private::PRIVATE_FILE;
 use proto::model::blob::{FileKind, os_path};
 use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
@@ -32,16 +33,19 @@ use crate::store::tree::WHOLE_MAX;
 use crate::store::verified::{hash_from_start, hash_of};
 use crate::threads::in_parallel;
 use job_files::{Stamp, now_ns};
-use recycled::JobTree;
+use recycled::{JobTree, needs_directory};
 use spare::CopySize;
 
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 64;
 
+/// The permissions of files and directories other than 644 and 755, by path.
+type Modes = BTreeMap<String, u32>;
+
 impl BlobStore {
     /// Creates the directory `dest` with the files of the bundle. Files share disk blocks with the blobs if the file
     /// system supports this, and are copies otherwise. They are never hard links, so a job cannot change a blob by
-    /// writing to its files. The modes are 0755 and 0644. `dest` must not exist or must be an empty directory, and its
+    /// writing to its files. The modes are 0755 and 0644, unless the list of private files has others. `dest` must not exist or must be an empty directory, and its
     /// parent must exist. The content of each file matches its hash (see `verified.rs`).
     ///
     /// # Errors
@@ -53,7 +57,9 @@ impl BlobStore {
         let aside = Aside::create(dest)?;
         let entries = Vec::from_iter(manifest.files.iter().map(|file| (file, past)));
         let mut stamps = StatCache::default();
-        self.write_entries(&entries, &aside.0, None, &mut stamps)?;
+        let modes = self.modes_in(manifest)?;
+        self.write_entries(&entries, &modes, &aside.0, None, &mut stamps)?;
+        set_directory_modes(manifest, &modes, &aside.0)?;
         aside.finish(dest)?;
         let saved = fs::canonicalize(dest).map_err(at("find", dest)).and_then(|real| stamps.save(self, &real));
         // The cache is optional. Without it, collecting the directory must read more files.
@@ -79,14 +85,21 @@ impl BlobStore {
                 (JobTree::new(Arc::clone(files), times), CopySize::of(files))
             }
         };
+        tree.change_modes(&aside.0, self.modes_in(files)?).map_err(at("change", &aside.0))?;
         let missing = std::mem::take(&mut tree.missing);
         let places = missing.iter().filter_map(|path| files.files.binary_search_by(|it| it.path.cmp(path)).ok());
         let entries = Vec::from_iter(places.map(|at| (&files.files[at], time(tree.times[at]))));
-        self.write_entries(&entries, &aside.0, checkout.owner, Arc::make_mut(&mut tree.stamps))?;
+        self.write_entries(&entries, &tree.modes, &aside.0, checkout.owner, Arc::make_mut(&mut tree.stamps))?;
+        set_directory_modes(files, &tree.modes, &aside.0)?;
         aside.finish(dest)?;
         self.lend(dest, tree, size, checkout.clone());
         wait_until(past_at_ns);
         Ok(())
+    }
+
+    fn modes_in(&self, files: &Manifest) -> Result<Modes, UnpackError> {
+        self.check_contents(files.get(PRIVATE_FILE).into_iter())?;
+        Ok(self.listed_private_files(files)?.unwrap_or_default().modes)
     }
 
     /// Checks that all blobs are stored with the length in the manifest. Also updates their access times, so that they
@@ -109,6 +122,7 @@ impl BlobStore {
     fn write_entries(
         &self,
         entries: &[(&ManifestFile, SystemTime)],
+        modes: &Modes,
         root: &Path,
         owner: Option<(u32, u32)>,
         stamps: &mut StatCache,
@@ -117,7 +131,7 @@ impl BlobStore {
         self.check_contents(files())?;
         let _room = self.inner.space.reserve(root.parent().unwrap_or(root), files().map(size_of).sum())?;
         make_directories(files(), root)?;
-        let writer = Writer { store: self, root, owner, can_share: AtomicBool::new(true) };
+        let writer = Writer { store: self, root, modes, owner, can_share: AtomicBool::new(true) };
         let write = |group: &&[(&ManifestFile, SystemTime)]| -> Result<Vec<_>, UnpackError> {
             let packed = self.inner.packs.read_runs(group.iter().filter_map(|&(file, _)| content(file)));
             group.iter().map(|&(file, time)| writer.write(file, time, &packed)).collect()
@@ -138,6 +152,7 @@ impl BlobStore {
 struct Writer<'a> {
     store: &'a BlobStore,
     root: &'a Path,
+    modes: &'a Modes,
     owner: Option<(u32, u32)>,
     /// Whether to try to share disk blocks. `false` after the file system has rejected it.
     can_share: AtomicBool,
@@ -154,12 +169,13 @@ impl Writer<'_> {
         let path = self.root.join(os_path(&entry.path));
         match &entry.kind {
             FileKind::EmptyDirectory => Ok(None),
+            _ if entry.path == PRIVATE_FILE => Ok(None),
             FileKind::Link(target) => {
                 symlink(os_path(target), &path).map_err(at("create", &path))?;
                 Ok(None)
             }
             &FileKind::File { content, size, executable } => {
-                let meta = create_file(&path, executable, dated, |file| {
+                let meta = create_file(&path, mode(self.modes, &entry.path, executable), dated, |file| {
                     self.fill(file, &path, content, size, packed)?;
                     // A later change of the owner would look like a write.
                     let given = self.owner.map_or(Ok(()), |(user, group)| fchown(file, Some(user), Some(group)));
@@ -259,17 +275,31 @@ fn make_directories<'a>(files: impl Iterator<Item = &'a ManifestFile>, root: &Pa
     Ok(())
 }
 
-fn mode(is_executable: bool) -> u32 {
-    if is_executable { 0o755 } else { 0o644 }
+/// The owner can always read a file, and the manifest says whether it is executable.
+fn mode(modes: &Modes, path: &str, is_executable: bool) -> u32 {
+    match modes.get(path) {
+        Some(mode) => mode & 0o677 | if is_executable { 0o500 } else { 0o400 },
+        None if is_executable => 0o755,
+        None => 0o644,
+    }
+}
+
+fn set_directory_modes(files: &Manifest, modes: &Modes, root: &Path) -> Result<(), UnpackError> {
+    // Only the manifest shows that no link is on the way.
+    for (path, mode) in modes.iter().filter(|(path, _)| needs_directory(files, path)) {
+        let place = root.join(os_path(path));
+        // The node still works in the directories, so no other user may write to them.
+        fs::set_permissions(&place, Permissions::from_mode(mode & 0o755 | 0o700)).map_err(at("set mode of", &place))?;
+    }
+    Ok(())
 }
 
 fn create_file(
     path: &Path,
-    is_executable: bool,
+    mode: u32,
     dated: SystemTime,
     fill: impl FnOnce(&File) -> Result<(), UnpackError>,
 ) -> Result<fs::Metadata, UnpackError> {
-    let mode = mode(is_executable);
     let file =
         OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path).map_err(at("create", path))?;
     fill(&file)?;

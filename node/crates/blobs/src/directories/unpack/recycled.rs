@@ -10,10 +10,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use job_files::Stamp;
+use proto::directory::private::PRIVATE_FILE;
 use proto::model::blob::{FileKind, os_path, path_text};
 use proto::{Manifest, ManifestFile};
 use rustix::fs::OFlags;
 
+use super::Modes;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::times::time;
 use crate::directories::watch::{TouchedPaths, TreeWatch, Watches, joined, parent};
@@ -27,6 +29,7 @@ pub(super) struct JobTree {
     pub(super) files: Arc<Manifest>,
     /// The modification time of each entry of `files`, in nanoseconds.
     pub(super) times: Vec<i64>,
+    pub(super) modes: Modes,
     /// The stamps of the regular files that are right.
     pub(super) stamps: Arc<StatCache>,
     /// The paths of the entries of `files` that the directory lacks.
@@ -95,7 +98,7 @@ impl JobTree {
             Some(&FileKind::File { executable, .. }) => {
                 self.stamps.stamp(path) == Some(&Stamp::of(&meta))
                     && meta.is_file()
-                    && meta.mode() & 0o7777 == super::mode(executable)
+                    && meta.mode() & 0o7777 == super::mode(&self.modes, path, executable)
                     && meta.nlink() == 1
                     && has_no_writer(&place)
             }
@@ -134,9 +137,23 @@ impl JobTree {
         Ok(())
     }
 
+    /// Removes the files from `root` that the next job gets with another mode.
+    pub(super) fn change_modes(&mut self, root: &Path, modes: Modes) -> io::Result<()> {
+        let old = std::mem::take(&mut self.modes);
+        for path in old.keys().chain(modes.keys()).filter(|path| old.get(*path) != modes.get(*path)) {
+            if !self.missing.contains(path) && self.files.get(path).and_then(proto::results::content).is_some() {
+                self.remove(root, path)?;
+                self.missing.insert(path.clone());
+            }
+        }
+        self.modes = modes;
+        Ok(())
+    }
+
     fn set_time(&mut self, root: &Path, file: &ManifestFile, unix_ns: i64) -> io::Result<()> {
         if let FileKind::File { content, .. } = file.kind
             && !self.missing.contains(&file.path)
+            && file.path != PRIVATE_FILE
         {
             let opened = open(&root.join(os_path(&file.path)), OFlags::empty())?;
             opened.set_modified(time(unix_ns))?;
@@ -188,7 +205,7 @@ fn has_no_writer(file: &Path) -> bool {
     open(file, OFlags::NONBLOCK).is_ok_and(|file| job_files::is_open_for_writing(&file) == Some(false))
 }
 
-fn needs_directory(files: &Manifest, path: &str) -> bool {
+pub(super) fn needs_directory(files: &Manifest, path: &str) -> bool {
     !files.below(path).is_empty() || files.get(path).is_some_and(|file| file.kind == FileKind::EmptyDirectory)
 }
 

@@ -13,6 +13,7 @@ use proto::checkpoint::logs::{FileContent, FileWriting};
 use proto::checkpoint::moves::Directories;
 use proto::checkpoint::parts::PartListing;
 use proto::checkpoint::saves::{DirectoryListing, FileVersion};
+use proto::directory::private::{has_git_login, is_git_config};
 use proto::model::blob::{os_path, path_text};
 
 use crate::jobs::LocalAttempt;
@@ -132,11 +133,6 @@ fn read_ends(file: &File, size: u64) -> (FileContent, u64) {
 
 /// Whether `path` is the configuration of a clone, in which git has written down a token that the job has given it.
 pub(crate) fn has_git_credentials(dir: &JobDirectory, path: &str) -> bool {
-    let has_token = |line: &str| {
-        let host = line.split_once("http").and_then(|(_, url)| url.split('/').nth(2));
-        host.is_some_and(|host| host.contains('@')) || line.to_lowercase().contains("extraheader")
-    };
-    let is_config = path.ends_with("/config") && path.split('/').any(|name| name == ".git");
     let read = || io::read_to_string(io::Read::take(dir.read(&os_path(path))?, 1 << 20));
-    is_config && read().is_ok_and(|text| text.lines().any(has_token))
+    is_git_config(path) && read().is_ok_and(|text| has_git_login(&text))
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use exec::protocol::LOG_MODE;
 use proto::checkpoint::files::{inside, merged, placed, prefixed};
+use proto::directory::private::PRIVATE_FILE;
 use proto::directory::{MODES_FILE, beside};
 use proto::model::blob::{FileKind, os_path};
 use proto::model::codec;
@@ -21,7 +22,7 @@ use proto::{ByteSize, ContentId, JobRole, Manifest, ManifestFile};
 
 use super::missing;
 use super::shared_inputs::{SharedInputs, open};
-use super::steps::{EarlierOutputs, outputs};
+use super::steps::{EarlierOutputs, outputs_for};
 use crate::bundle::{self, unpack_failure};
 use crate::error::{NodeError, system};
 use crate::jobs::attempt::extensions;
@@ -125,8 +126,10 @@ impl StartFiles<'_> {
             self.modes
                 .extend(modes.into_iter().filter(|it| pattern.matches(&it.0)).map(|(path, mode)| (place(path), mode)));
         }
-        let (files, others): (_, Vec<_>) =
-            all.files.into_iter().partition(|it| pattern.matches(&it.path) && it.path != MODES_FILE);
+        let (files, others): (_, Vec<_>) = all
+            .files
+            .into_iter()
+            .partition(|it| pattern.matches(&it.path) && ![MODES_FILE, PRIVATE_FILE].contains(&&*it.path));
         Ok((Manifest { files, removed: Vec::new() }, others.into_iter().map(|file| file.path).collect()))
     }
 
@@ -135,9 +138,9 @@ impl StartFiles<'_> {
         let (mut inputs, mut added) = (Manifest::default(), Vec::new());
         for (job, input, source) in earlier.sources.iter().filter(|(_, input, _)| input.is_in_place()) {
             let (mut all, step) = (Manifest::default(), &input.step);
-            for input in
-                Vec::from_iter(source.jobs.iter().filter_map(|(_, record)| Some(input.with_files(outputs(record)?))))
-            {
+            for (_, record) in &source.jobs {
+                let Some(files) = outputs_for(self.jobs, &self.run.spec.user, *job, record).await? else { continue };
+                let input = input.with_files(files);
                 let (own, _) = self.select(&input).await?;
                 if let Some(file) =
                     own.files.iter().find(|file| all.get(&file.path).is_some_and(|other| other != *file))

@@ -20,6 +20,7 @@ use proto::{ContentId, JobId, JobState, Manifest, Member};
 use crate::error::{NodeError, blocking};
 use crate::jobs::attempt::layout;
 use crate::jobs::{Jobs, LocalAttempt};
+use crate::private_files;
 use crate::records::StoredSweeps;
 
 /// Maximum time to wait for the records of earlier steps. The offer of a job can arrive before them.
@@ -69,7 +70,8 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<Earlie
             continue;
         }
         for (member, record) in &source.jobs {
-            earlier.inputs.push(linked(jobs, &input, *member, outputs(record))?);
+            let files = outputs_for(jobs, &run.spec.user, job, record).await?;
+            earlier.inputs.push(linked(jobs, &input, *member, files)?);
         }
         let path = input.directory();
         earlier.params.extend(source.params.map(|text| (format!("{path}.params.json"), text)));
@@ -267,6 +269,33 @@ fn linked(jobs: &Jobs, input: &StepInput, member: Member, outputs: Option<Conten
 
 pub(crate) fn outputs(job: &JobRecord) -> Option<ContentId> {
     Some(job.counted()?.1.finished.as_ref()?.intact_outputs()?.manifest)
+}
+
+/// The outputs of a job of the group of `source`, without the private files of others than `user`.
+pub(super) async fn outputs_for(
+    jobs: &Jobs,
+    user: &str,
+    source: JobId,
+    record: &JobRecord,
+) -> Result<Option<ContentId>, StartFailure> {
+    let Some(id) = outputs(record) else { return Ok(None) };
+    let spec = jobs.group(source.group).map_err(|_| NOT_YET)?.and_then(|group| group.submitted).map(|it| it.spec);
+    let Some(spec) = spec.filter(|spec| private_files::has_given_outputs(spec)) else { return Ok(Some(id)) };
+    if spec.user == user && spec.options.cache.is_none() {
+        return Ok(Some(id));
+    }
+    let visible = async {
+        let (files, blobs) = (jobs.replication.fetch_manifest(id).await?, jobs.context.blobs.clone());
+        let (private, owner) = private_files::of_outputs(&jobs.replication, &blobs, &spec, &files).await?;
+        if private.is_empty() || owner == user {
+            return Ok(id);
+        }
+        blocking(move || Ok(blobs.put_bytes(&codec::encode(&private.hide(files)))?)).await
+    };
+    match visible.await {
+        Ok(id) => Ok(Some(id)),
+        Err(_) => Err(super::missing::files(jobs, id, "the results of an earlier job").await),
+    }
 }
 
 /// The outputs of earlier jobs that a group still needs.

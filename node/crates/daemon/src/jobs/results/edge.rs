@@ -5,12 +5,14 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use api::submit::{Choices, USUAL_UMASK};
 use blobs::{BlobError, Outputs, PackError};
 use exec::place::{REAL_VARIABLE, ROOT};
 use job_files::JobDirectory;
 use local::home::ARTIFACTS_DIR;
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::directory::{MODES_FILE, is_of_node};
 use proto::model::blob::{FileKind, os_path};
 use proto::{Manifest, ManifestFile};
@@ -134,18 +136,47 @@ pub(crate) fn with_modes(
             && (choices.is_run || is_declared)
             && (outputs.get(path).is_some() || touched.contains(path) || work.join(os_path(path)).is_dir())
     };
-    let modes: BTreeMap<_, _> = modes.iter().filter(is_unusual).collect();
+    let mut modes: BTreeMap<_, _> = modes.iter().filter(is_unusual).collect();
+    if !modes.is_empty() {
+        // A directory that was submitted with its mode is no result.
+        let given = submitted_private_files(run).map(|(_, private)| private.modes).unwrap_or_default();
+        modes.retain(|path, mode| outputs.get(path).is_some() || given.get(*path) != Some(mode));
+    }
     if modes.is_empty() {
         return Ok(outputs);
     }
-    let text = proto::version::to_text(&modes);
+    with_text(run, &outputs, MODES_FILE, &proto::version::to_text(&modes))
+}
+
+/// Lists the private files that the `outputs` have only because they lie in the checkpoint directory. Blocks.
+pub(crate) fn with_private_files(run: &LocalAttempt, outputs: Manifest) -> Result<Manifest, BlobError> {
+    let found = run.spec.options.checkpoint.as_ref().and_then(|_| submitted_private_files(run));
+    let Some((submitted, given)) = found else { return Ok(outputs) };
+    let private = given.unchanged_in(&submitted, &outputs, |path| run.spec.options.is_saved(path));
+    if private.is_empty() {
+        return Ok(outputs);
+    }
+    let list = PrivateFiles { user: Some(run.spec.user.clone()), ..private };
+    with_text(run, &outputs, PRIVATE_FILE, &proto::version::to_text(&list))
+}
+
+/// `None` if the job has no bundle, or has ended before it got its files. Blocks.
+fn submitted_private_files(run: &LocalAttempt) -> Option<(Arc<Manifest>, PrivateFiles)> {
+    let submitted = crate::bundle::submitted_files(&run.context.blobs, &run.spec)?;
+    let private = run.context.blobs.private_files(&submitted);
+    let private =
+        private.inspect_err(|error| tracing::debug!(attempt = %run.attempt, %error, "no list of private files"));
+    Some((submitted, private.ok()?))
+}
+
+fn with_text(run: &LocalAttempt, outputs: &Manifest, path: &str, text: &str) -> Result<Manifest, BlobError> {
     let kind = FileKind::File {
         content: run.context.blobs.put_bytes(text.as_bytes())?,
         size: text.len() as u64,
         executable: false,
     };
-    let files = vec![ManifestFile { path: MODES_FILE.to_owned(), kind }];
-    Ok(proto::checkpoint::files::merged(&outputs, &Manifest { files, removed: Vec::new() }))
+    let files = vec![ManifestFile { path: path.to_owned(), kind }];
+    Ok(proto::checkpoint::files::merged(outputs, &Manifest { files, removed: Vec::new() }))
 }
 
 /// One of its `writes` that a job has not written. Blocks.

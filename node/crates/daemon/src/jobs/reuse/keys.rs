@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use proto::directory::private::PRIVATE_FILE;
 use proto::directory::{ORDER_FILE, is_of_editor};
 use proto::model::blob::FileKind;
 use proto::model::codec::{encode_body, from_text};
@@ -93,6 +94,7 @@ impl<'a> GroupKeys<'a> {
             for (member, record) in &source.jobs {
                 let mut files = manifest(jobs, steps::outputs(record)).await?;
                 files.files.retain(|file| pattern.matches(&file.path) || file.path == proto::directory::MODES_FILE);
+                files.files.retain(|file| file.path != PRIVATE_FILE);
                 if let Some(link) = leaving_link(&files) {
                     return Err(NoKey::Never(format!("the link {link} leads out of {name}")));
                 }
@@ -137,6 +139,8 @@ pub(super) fn code(all: &SubmittedFiles) -> Manifest {
 
 pub(super) async fn submitted(jobs: &Jobs, spec: &GroupSpec) -> Result<SubmittedFiles, NodeError> {
     let mut files = manifest(jobs, spec.bundle.map(|it| it.manifest)).await?;
+    // Who may read a file changes no result, and a colleague's equal files may have other modes.
+    files.files.retain(|file| file.path != PRIVATE_FILE);
     // As for an environment, the last tag counts, and not the commits after it.
     let description = files.files.iter_mut().find(|file| file.path == exec::environment::DESCRIPTION_FILE);
     if let Some(FileKind::File { content, size, .. }) = description.map(|file| &mut file.kind) {

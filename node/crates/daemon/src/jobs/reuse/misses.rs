@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::submit::{ACTIVE_PACKAGES, Choices};
+use proto::directory::private::PrivateFiles;
 use proto::directory::{MODES_FILE, ORDER_FILE};
 use proto::history::event::Event;
 use proto::history::record::JobRecord;
@@ -72,7 +73,7 @@ pub(super) async fn explain(
     let mut compared = Vec::new();
     for &job in near {
         let Some((spec, record)) = readable.get(job)? else { continue };
-        match NearResult::compare(readable.jobs, keys, (job, &spec), record).await {
+        match NearResult::compare(readable.jobs, keys, (job, spec), record).await {
             Ok(result) => compared.extend((!result.differences.is_empty()).then_some(result)),
             Err(error) => {
                 tracing::info!(%job, %error, "cannot compare a submission with this job");
@@ -85,7 +86,10 @@ pub(super) async fn explain(
     }
     let nearest = compared.into_iter().min_by_key(|it| it.differences.len());
     let why = match &nearest {
-        Some(nearest) => nearest.describe(readable.jobs, &keys.files.manifest).await,
+        Some(nearest) => {
+            let private = private_in(readable.jobs, [keys.spec, &nearest.spec]).await?;
+            nearest.describe(readable.jobs, &keys.files.manifest, &private).await
+        }
         None => of_key(readable, keys, key).await?,
     };
     let untraced = obstacle_to_tracing(keys.spec, Choices::of(&keys.spec.env).is_untraced);
@@ -96,6 +100,7 @@ pub(super) async fn explain(
 /// A result that differs only in files which it has observed.
 struct NearResult {
     job: JobId,
+    spec: Arc<GroupSpec>,
     record: JobRecord,
     differences: Vec<FileDifference>,
 }
@@ -104,19 +109,19 @@ impl NearResult {
     async fn compare(
         jobs: &Jobs,
         keys: &GroupKeys<'_>,
-        (job, spec): (JobId, &GroupSpec),
+        (job, spec): (JobId, Arc<GroupSpec>),
         record: JobRecord,
     ) -> Result<Self, NodeError> {
-        let theirs = submitted(jobs, spec).await?;
+        let theirs = submitted(jobs, &spec).await?;
         let mut lists = Vec::new();
         for (list, _) in TraceSummary::of(&record).iter().flat_map(|trace| trace.inside) {
             lists.extend(read_list(jobs, list).await?);
         }
         let differences = keys.files.differences(&theirs, observations(&lists));
-        Ok(Self { job, record, differences })
+        Ok(Self { job, spec, record, differences })
     }
 
-    async fn describe(&self, jobs: &Jobs, own: &Manifest) -> String {
+    async fn describe(&self, jobs: &Jobs, own: &Manifest, private: &PrivateFiles) -> String {
         // Without its outputs, only the last remark is missing.
         let made = manifest(jobs, outputs(&self.record)).await.unwrap_or_default();
         let is_made = |path: &str| made.get(path).is_some() || !made.below(path).is_empty();
@@ -134,7 +139,9 @@ impl NearResult {
         let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
         let is_unedited = made.get(path).is_none_or(|file| own.get(path) == Some(file));
         let remark = if is_made(path) && is_unedited && *kind != DifferenceKind::Missing { HAS_RESULT } else { "" };
-        format!("{}{more} differs from job {}{how}{remark}", for_people(path), self.job)
+        // The name of a result is no secret.
+        let name = if is_made(path) { path.clone() } else { for_people(path, private) };
+        format!("{name}{more} differs from job {}{how}{remark}", self.job)
     }
 }
 
@@ -175,7 +182,10 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
         if paths.len() > 1 {
             paths.retain(|path| *path != ORDER_FILE);
         }
-        *part = format!("{part} ({})", listed(&Vec::from_iter(paths.into_iter().map(for_people))));
+        let private = private_in(readable.jobs, [keys.spec, &spec]).await?;
+        let mut names = Vec::from_iter(paths.into_iter().map(|path| for_people(path, &private)));
+        names.dedup();
+        *part = format!("{part} ({})", listed(&names));
         let unfinished = record.outcome.is_none().then(|| "has not ended".to_owned());
         cause = doubt(&record)
             .or(unfinished)
@@ -185,14 +195,26 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
     Ok(format!("it differs from job {job} in {}{cause}", listed(&parts)))
 }
 
+/// The files that are private in either job. All readers of a job see its reason.
+async fn private_in(jobs: &Jobs, specs: [&GroupSpec; 2]) -> Result<PrivateFiles, NodeError> {
+    let mut all = PrivateFiles::default();
+    for spec in specs {
+        let files = manifest(jobs, spec.bundle.map(|bundle| bundle.manifest)).await?;
+        all.paths
+            .extend(crate::private_files::of_directory(&jobs.replication, &jobs.context.blobs, &files).await?.paths);
+    }
+    Ok(all)
+}
+
 /// Says what a file means that fnode has added to the user's directory.
-fn for_people(path: &str) -> String {
+fn for_people(path: &str, private: &PrivateFiles) -> String {
     let text = match path {
         ORDER_FILE => "the order of modification times",
         MODES_FILE => "the list of file permissions",
         ACTIVE_PACKAGES => "the list of packages in your active environment",
         exec::environment::DESCRIPTION_FILE => "the last git tag",
         DIFF_FILE => "the uncommitted change",
+        path if private.contains(path) => "a private file",
         path => path,
     };
     text.to_owned()

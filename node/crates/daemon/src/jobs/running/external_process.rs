@@ -9,6 +9,7 @@
 //!
 //! Called as `fnode wait-for-process PID START_TIME DIRECTORY`. The working directory is that of the job.
 
+use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,10 +23,13 @@ use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::spawn;
-use blobs::archive;
+use blobs::{Archived, archive};
 use exec::process;
 use exec::protocol::ProcessId;
+use local::selection::shared;
 use metrics::last_exit;
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
+use proto::model::codec;
 
 /// Name of the script's pipe. It is beside its track file.
 const END_PIPE: &str = "end";
@@ -61,7 +65,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         }
         Err(error) => eprintln!("fnode: cannot wait for process {pid}: {error}"),
     }
-    keep(Path::new(directory));
+    keep(Path::new(directory), started_ns(process));
     ending()
 }
 
@@ -121,23 +125,64 @@ fn open_end_pipe(track: &Path) -> io::Result<pipe::Receiver> {
 }
 
 /// Copies the files of the directory, so that they become the outputs of the job.
-fn keep(directory: &Path) {
+fn keep(directory: &Path, started_ns: i64) {
     let Ok(job_dir) = std::env::current_dir() else { return };
     if is_no_project(directory) {
         println!("fnode: the files in {} are not stored, because it is not a project directory", directory.display());
         return;
     }
-    match archive(directory, &job_dir, ARCHIVE_MAX_BYTES) {
-        Ok(archived) if archived.left_out > 0 => {
-            println!(
-                "fnode: {} files in {} are not stored, because they are too large or cannot be read",
-                archived.left_out,
-                directory.display()
-            );
-        }
-        Ok(_) => {}
-        Err(error) => println!("fnode: cannot store the files in {}: {error}", directory.display()),
+    if let Err(error) = copy(directory, &job_dir, started_ns) {
+        println!("fnode: cannot store the files in {}: {error}", directory.display());
     }
+}
+
+fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn std::error::Error>> {
+    let (directory, list_file) = (&directory.canonicalize()?, job_dir.join(PRIVATE_FILE));
+    // While the list is invalid, all files are private.
+    std::fs::write(&list_file, "")?;
+    let archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES)?;
+    if archived.left_out > 0 {
+        println!(
+            "fnode: {} files in {} are not stored, because they are too large or cannot be read",
+            archived.left_out,
+            directory.display()
+        );
+    }
+    match private_files(directory, &archived, started_ns)? {
+        Some(list) => std::fs::write(list_file, codec::to_text(&list))?,
+        None => std::fs::remove_file(list_file)?,
+    }
+    Ok(())
+}
+
+/// What the script has written is a result, and as readable as that of any job.
+fn private_files(directory: &Path, archived: &Archived, started_ns: i64) -> Result<Option<PrivateFiles>, String> {
+    let (patterns, start) = shared::patterns(directory)?;
+    let mut is_shared = blobs::file_matcher(&patterns, start);
+    let mut written = HashSet::new();
+    for (path, written_ns) in &archived.entries {
+        if *written_ns >= started_ns && !may_be_edited_credential(path) {
+            written.insert(path.as_str());
+        }
+    }
+    let has_ignored = archived.privacy.has_ignored();
+    let tracked = if has_ignored { shared::tracked_despite_patterns(directory) } else { BTreeSet::new() };
+    let paths = archived.entries.iter().map(|(path, _)| path.as_str());
+    let list = archived.privacy.list(paths, &tracked, |path| written.contains(path) || is_shared(path));
+    Ok(list.map(|list| PrivateFiles { paths: list.paths, ..PrivateFiles::default() }))
+}
+
+/// A time does not tell who has written a file, and a user may edit `.env` while the script runs.
+fn may_be_edited_credential(path: &str) -> bool {
+    path.split('/').any(|name| name.starts_with('.') || name.ends_with(".env"))
+}
+
+/// A time in nanoseconds since 1970 that is at most one tick of the kernel after the start of `process`, and never before.
+fn started_ns(process: ProcessId) -> i64 {
+    let since_boot = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let boot_ns = job_files::now_ns() - (since_boot.tv_sec * 1_000_000_000 + since_boot.tv_nsec);
+    let tick_ns = 1_000_000_000 / rustix::param::clock_ticks_per_second();
+    boot_ns.saturating_add_unsigned(process.start_time.saturating_add(1).saturating_mul(tick_ns))
 }
 
 /// System directories and home directories contain many files that do not belong to the script and may be private.

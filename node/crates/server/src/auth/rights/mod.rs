@@ -6,6 +6,7 @@
 //! does by itself runs in [`as_node`]. A check outside of both is a bug: it fails, and is logged.
 
 pub mod foreign;
+pub mod private;
 mod request;
 pub mod tokens;
 
@@ -194,6 +195,7 @@ pub(crate) async fn admit(node: &NodeHandle, spec: &GroupSpec) -> Result<(), Api
 /// Checks a submission of the caller.
 pub async fn check_submission(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
     require(&spec.project, Level::Write)?;
+    private::require_own_files(node, spec).await?;
     if current().is_some_and(|rights| rights.actor.user == spec.user) {
         Ok(node.check_quotas(spec).await??)
     } else {

@@ -1,6 +1,7 @@
 //! The part of a comparison that is about submitted files: which of them differ, which are only results of earlier
 //! jobs, and which keys have changed. Clients fetch the two versions of a file to show its lines.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::blob::BundleInfo;
@@ -74,6 +75,12 @@ fn all_jobs<'a>(experiments: &[SubmittedBy<'a>]) -> Vec<&'a JobDetails> {
     experiments.iter().copied().flatten().map(|(_, job)| job).collect()
 }
 
+/// Jobs with the same key show the caller the same files.
+fn files_key(job: &JobDetails) -> (String, bool) {
+    let manifest = job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default();
+    (manifest, rights::private::sees_files_of(&job.line.user))
+}
+
 fn is_same_file(one: &ComparedFile, other: &ComparedFile) -> bool {
     (&one.content, &one.target, one.executable) == (&other.content, &other.target, other.executable)
 }
@@ -93,16 +100,15 @@ impl FileDifferences {
         }
         let mut manifests = BTreeMap::new();
         for job in all_jobs(experiments) {
-            let id = job.bundle.as_ref().map_or("", |bundle| &bundle.manifest);
-            if !manifests.contains_key(id) {
+            if let Entry::Vacant(place) = manifests.entry(files_key(job)) {
                 let read = manifest(node, job, job.bundle.as_ref()).await;
                 is_complete &= read.is_some();
-                manifests.insert(id, read.unwrap_or_default());
+                place.insert(read.unwrap_or_default());
             }
         }
         let paths = compared_paths(&Vec::from_iter(manifests.values()), has_equal);
         let of_step = |(step, job): &(String, JobDetails)| {
-            let manifest = &manifests[job.bundle.as_ref().map_or("", |bundle| &bundle.manifest)];
+            let manifest = &manifests[&files_key(job)];
             let files = paths.iter().filter_map(|path| compared_file(job, manifest.get(path)?));
             (step.clone(), files.map(|file| (file.path.clone(), file)).collect())
         };
@@ -278,7 +284,16 @@ fn compared_file(job: &JobDetails, file: &ManifestFile) -> Option<ComparedFile> 
 /// `None` if the files are gone. The rest of a comparison is useful without them.
 async fn manifest(node: &NodeHandle, job: &JobDetails, bundle: Option<&BundleInfo>) -> Option<Manifest> {
     let Some(bundle) = bundle else { return Some(Manifest::default()) };
-    let read = async { Ok::<_, ApiError>(node.replication().fetch_manifest(content_id(&bundle.manifest)?).await?) };
+    let read = async {
+        let files = node.replication().fetch_manifest(content_id(&bundle.manifest)?).await?;
+        // Of the outputs, only the paths of compared files are looked up.
+        let is_submitted = job.bundle.as_ref() == Some(bundle);
+        Ok::<_, ApiError>(if is_submitted {
+            rights::private::submitted(node, &job.line.user, files).await?
+        } else {
+            files
+        })
+    };
     let tell = |ApiError(error): &ApiError| {
         rights::tell_caller(format!("cannot list files of job {}: {}", job.line.id, error.message));
     };

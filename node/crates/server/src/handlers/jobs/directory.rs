@@ -13,6 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use daemon::NodeHandle;
 use daemon::jobs::live_files::{FileSelection, LiveAttempt, LiveEntry, LiveFileError, LiveFileProblem, LiveKind};
 use futures::StreamExt as _;
+use proto::directory::private::PrivateFiles;
 use proto::history::record::JobRecord;
 use proto::model::blob::FileKind;
 use proto::results::FileRole;
@@ -21,6 +22,7 @@ use proto::workspace::WorkspaceOrigin;
 use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile, Member};
 
 use crate::auth::rights::foreign::may_see_bundle;
+use crate::auth::rights::private;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::files::{StoredFiles, current_artifacts, place_artifacts};
 use crate::lookup::{has_ended, job_id, job_records, no_job};
@@ -29,8 +31,60 @@ use crate::transfer::{media_type, output_file, respond};
 
 /// Where the files of a job are.
 enum FileSource {
-    Live(LiveAttempt, Box<JobRecord>),
+    Live(LiveAttempt, Box<JobRecord>, LiveFilter),
     Stored(StoredFiles),
+}
+
+/// What the caller sees of the directory of a running job.
+#[derive(Default)]
+struct LiveFilter {
+    private: PrivateFiles,
+    /// If the job has the results of others, which can have private files, its submitted files.
+    only_submitted: Option<Manifest>,
+    /// The directory of a script that was started by hand is copied at its end. Only then is it known what is private.
+    hides_all: bool,
+}
+
+impl LiveFilter {
+    async fn of(node: &NodeHandle, spec: &GroupSpec) -> Result<Self, ApiError> {
+        if private::sees_files_of(&spec.user) {
+            return Ok(Self::default());
+        }
+        let files = match spec.bundle {
+            Some(bundle) => node.replication().fetch_manifest(bundle.manifest).await?,
+            None => Manifest::default(),
+        };
+        let private = private::of_directory(node, &files).await?;
+        let only_submitted = spec.options.job_inputs.is_some().then_some(files);
+        let hides_all = spec.external_process.is_some() || WorkspaceOrigin::of(spec).is_some();
+        Ok(Self { private, only_submitted, hides_all })
+    }
+
+    /// Whether the caller sees this path only after the job has written it.
+    fn guards(&self, path: &str) -> bool {
+        self.hides_all
+            || self.private.contains(path)
+            || self.only_submitted.as_ref().is_some_and(|files| files.get(path).is_none())
+    }
+
+    /// Like [`daemon::jobs::Jobs::list_live_files`].
+    async fn list(
+        &self,
+        node: &NodeHandle,
+        live: LiveAttempt,
+        mut selection: FileSelection,
+    ) -> Result<Vec<LiveEntry>, LiveFileError> {
+        let (mut shown, limit) = (Vec::new(), selection.limit as usize);
+        while !self.hides_all && shown.len() < limit {
+            let entries = node.jobs().list_live_files(live, selection.clone()).await?;
+            let next = entries.last().filter(|_| entries.len() == selection.limit as usize).map(|it| it.path.clone());
+            shown.extend(entries.into_iter().filter(|entry| entry.is_changed || !self.guards(&entry.path)));
+            let Some(after) = next else { break };
+            selection = FileSelection { after, limit: selection.limit.max(PAGE_FILES_MAX), ..selection };
+        }
+        shown.truncate(limit);
+        Ok(shown)
+    }
 }
 
 pub(crate) async fn list(
@@ -86,8 +140,8 @@ async fn is_ending(node: &NodeHandle, error: &ApiError) -> bool {
 
 async fn list_once(node: &NodeHandle, job: JobId, selection: &FileSelection) -> Result<DirectoryPage, ApiError> {
     let (attempt, files) = match source(node, job).await? {
-        FileSource::Live(live, record) => {
-            (Some(attempt_name(live)), live_files(node, (live, *record), selection).await?)
+        FileSource::Live(live, record, filter) => {
+            (Some(attempt_name(live)), live_files(node, (live, *record), &filter, selection).await?)
         }
         FileSource::Stored(stored) => {
             let files = stored_files(node, &stored, &selection.path, selection.is_changed_only).await?.into_iter();
@@ -95,18 +149,21 @@ async fn list_once(node: &NodeHandle, job: JobId, selection: &FileSelection) -> 
             (None, files.take(selection.limit as usize).map(|(file, role)| stored_entry(&file, role)).collect())
         }
     };
+    node.private_hashes().follow_jobs().await?;
+    private::allow(node, files.iter().filter_map(|entry: &DirectoryEntry| entry.file.content.parse().ok()));
     Ok(DirectoryPage { job: job.to_string(), attempt, files, next: None })
 }
 
 async fn live_files(
     node: &NodeHandle,
     (live, record): (LiveAttempt, JobRecord),
+    filter: &LiveFilter,
     selection: &FileSelection,
 ) -> Result<Vec<DirectoryEntry>, ApiError> {
     let FileSelection { path, contains, after, .. } = selection;
     let mut artifacts = live_artifacts(node, live, record, |_| true).await?.files;
     artifacts.retain(|it| path.is_empty() || is_within(&it.path, path));
-    let entries = match node.jobs().list_live_files(live, selection.clone()).await {
+    let entries = match filter.list(node, live, selection.clone()).await {
         Err(LiveFileError::Problem(LiveFileProblem::Missing)) if !artifacts.is_empty() => Vec::new(),
         entries => entries.map_err(|error| explain(error, live.attempt.job, path))?,
     };
@@ -143,9 +200,9 @@ async fn content_once(
     query: &DirectoryFileQuery,
 ) -> Result<Response, ApiError> {
     let failed = |error| explain(error, job, path);
-    let (live, record) = match source(node, job).await? {
-        FileSource::Live(live, record) if query.attempt.is_empty() || query.attempt == attempt_name(live) => {
-            (live, record)
+    let (live, record, filter) = match source(node, job).await? {
+        FileSource::Live(live, record, filter) if query.attempt.is_empty() || query.attempt == attempt_name(live) => {
+            (live, record, filter)
         }
         FileSource::Stored(stored) if query.attempt.is_empty() => {
             let file = stored_files(node, &stored, path, false).await?.into_iter().find(|(it, _)| it.path == path);
@@ -162,6 +219,13 @@ async fn content_once(
         && let FileKind::File { content, size, .. } = artifact.kind
     {
         return respond(node, (content, size), media_type(path)).await;
+    }
+    if filter.guards(path) {
+        let [contains, after] = Default::default();
+        let itself = FileSelection { path: path.to_owned(), contains, is_changed_only: true, after, limit: 1 };
+        if filter.list(node, live, itself).await.map_err(failed)?.iter().all(|entry| entry.path != path) {
+            return Err(no_file(job, path));
+        }
     }
     let mut file = node.jobs().open_live_file(live, path.to_owned(), query.offset).await.map_err(failed)?;
     let headers = [(CONTENT_TYPE, media_type(path).to_owned()), (CONTENT_LENGTH, file.bytes_left().to_string())];
@@ -183,7 +247,8 @@ async fn source(node: &NodeHandle, id: JobId) -> Result<FileSource, ApiError> {
         return Err(ErrorBody::bad_input(message, format!("name one of its jobs, such as {id}/1")).into());
     }
     if let Some(live) = live {
-        return check_live_readable(node, id, spec).map(|()| FileSource::Live(live, Box::new(job.unwrap_or_default())));
+        check_live_readable(node, id, spec)?;
+        return Ok(FileSource::Live(live, Box::new(job.unwrap_or_default()), LiveFilter::of(node, spec).await?));
     }
     let finished = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref());
     if finished.is_none() && !has_ended(id, &group, job.as_ref()) {

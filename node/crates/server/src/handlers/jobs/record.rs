@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
-use proto::ContentId;
 use proto::history::record::JobRecord;
+use proto::{ContentId, GroupSpec, JobId};
 
 use crate::auth::blocking::blocking;
+use crate::auth::rights::private;
 use crate::error::{ApiError, Path};
 use crate::lookup::{job_id, job_records, view};
 use crate::transfer;
-use api::error::ErrorBody;
+use api::error::{ErrorBody, ErrorCode};
 use api::job::JobDetails;
 use api::record::record_diff;
 use api::runtime_info::RuntimeInfo;
@@ -66,11 +67,25 @@ impl<'a> RuntimeInfos<'a> {
     }
 }
 
+async fn require_diff(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<(), ApiError> {
+    let Some(bundle) = spec.bundle.filter(|_| !private::sees_files_of(&spec.user)) else { return Ok(()) };
+    let files = node.replication().fetch_manifest(bundle.manifest).await?;
+    if !private::of_directory(node, &files).await?.contains(proto::reuse::DIFF_FILE) {
+        return Ok(());
+    }
+    let message = format!("the uncommitted changes of job {id} have lines of files that only {} may read", spec.user);
+    let hint = format!("get its other files with: fnode job get {id} --submitted");
+    Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into())
+}
+
 pub(crate) async fn diff(node: NodeHandle, Path(id): Path<String>) -> Result<Response, ApiError> {
     let id = job_id(&node, &id).await?;
     let (group, job) = job_records(&node, id).await?;
     let checkout = group.submitted.as_ref().and_then(|submitted| submitted.spec.checkout.as_ref());
     if let Some(diff) = checkout.and_then(|checkout| checkout.diff) {
+        if let Some(submitted) = &group.submitted {
+            require_diff(&node, id, &submitted.spec).await?;
+        }
         return transfer::respond(&node, (diff.content, diff.size), DIFF_TYPE).await;
     }
     let tracked = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.tracked.as_ref());

@@ -1,0 +1,203 @@
+//! Finds the private files of a directory that a user submits, and reads those of a stored manifest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use ignore::Match;
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles, has_git_login, is_closed, is_git_config, is_usual_mode};
+use proto::model::blob::{FileKind, os_path};
+use proto::model::codec;
+use proto::results::content;
+use proto::{ContentId, Manifest, ManifestFile};
+
+use crate::directories::git_ignored;
+use crate::directories::walk::{WalkedEntry, WalkedKind};
+use crate::{BlobError, BlobStore};
+
+/// What the disk says about the readers of a directory's files. The permissions of the directory itself and of those
+/// above it do not count, because its user has chosen to submit it. Many homes have the mode 700.
+#[derive(Debug, Default)]
+pub struct DiskPrivacy {
+    /// What git's patterns match.
+    ignored: PrivateFiles,
+    /// What other accounts may not read.
+    closed: PrivateFiles,
+    /// The permissions other than 644 and 755.
+    modes: BTreeMap<String, u32>,
+}
+
+/// The part of a [`WalkedEntry`] that [`DiskPrivacy`] needs. Another thread can have it while the files are hashed.
+pub(super) struct ListedPath {
+    path: String,
+    is_directory: bool,
+    /// Only a file has it.
+    mode: Option<u32>,
+}
+
+impl From<&WalkedEntry> for ListedPath {
+    fn from(entry: &WalkedEntry) -> Self {
+        let mode = if let WalkedKind::File { mode, .. } = entry.kind { Some(mode) } else { None };
+        Self { path: entry.path.clone(), is_directory: matches!(entry.kind, WalkedKind::EmptyDirectory), mode }
+    }
+}
+
+impl DiskPrivacy {
+    /// `root` must be canonical.
+    pub(super) fn read(root: &Path, entries: &[ListedPath]) -> Self {
+        let ignored = git_ignored::on_disk(root, entries.iter().map(|it| (it.path.as_str(), it.is_directory)));
+        let mut found = Self { ignored, ..Self::default() };
+        let mut directories = BTreeSet::new();
+        for entry in entries {
+            if let Some(mode) = entry.mode {
+                found.note(&entry.path, mode, false);
+            }
+            let mut directory = if entry.is_directory { Some(entry.path.as_str()) } else { parent(&entry.path) };
+            while let Some(path) = directory.filter(|path| directories.insert(*path)) {
+                directory = parent(path);
+            }
+        }
+        for path in directories {
+            // A directory that has just gone counts as closed.
+            let mode = root.join(os_path(path)).metadata().map_or(0o700, |meta| meta.mode() & 0o777);
+            found.note(path, mode, true);
+        }
+        found
+    }
+
+    fn note(&mut self, path: &str, mode: u32, is_directory: bool) {
+        let is_closed = is_closed(mode, is_directory);
+        if is_closed {
+            self.closed.paths.insert(path.to_owned());
+        }
+        if !is_usual_mode(mode) && (is_closed || self.ignored.contains(path)) {
+            self.modes.insert(path.to_owned(), mode);
+        }
+    }
+
+    /// Whether git's patterns match any file.
+    #[must_use]
+    pub fn has_ignored(&self) -> bool {
+        !self.ignored.is_empty()
+    }
+
+    /// The list for these `paths` of the directory, or `None` if they need none. Git does not ignore the `tracked` files,
+    /// whatever its patterns say. `is_shared` tells those that the user has opened to the project.
+    pub fn list<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a str>,
+        tracked: &BTreeSet<String>,
+        mut is_shared: impl FnMut(&str) -> bool,
+    ) -> Option<PrivateFiles> {
+        if self.ignored.is_empty() && self.closed.is_empty() {
+            return None;
+        }
+        // Without a list, a node would apply the `.gitignore` of the bundle. So an empty list can be needed, too.
+        let mut is_needed = false;
+        let mut modes = BTreeMap::new();
+        let private = PrivateFiles::among(paths.map(|path| {
+            let (is_ignored, is_closed) = (self.ignored.contains(path), self.closed.contains(path));
+            if !is_ignored && !is_closed {
+                return (path, false);
+            }
+            is_needed = true;
+            for part in std::iter::successors(Some(path), |path| parent(path)).filter(|_| !self.modes.is_empty()) {
+                modes.extend(self.modes.get_key_value(part));
+            }
+            (path, (is_closed || !tracked.contains(path)) && !is_shared(path))
+        }));
+        let modes = modes.into_iter().map(|(path, mode)| (path.clone(), *mode)).collect();
+        is_needed.then_some(PrivateFiles { modes, ..private })
+    }
+}
+
+fn parent(path: &str) -> Option<&str> {
+    path.rsplit_once('/').map(|(directory, _)| directory)
+}
+
+/// Tells whether `patterns` in the syntax of `.gitignore` match a file. They hold for a directory in which the files
+/// have `start` before their paths, such as `""` or `"src/"`.
+pub fn file_matcher(patterns: &[String], start: String) -> impl FnMut(&str) -> bool + use<> {
+    let patterns = git_ignored::parse(&patterns.join("\n"));
+    move |path| {
+        if patterns.is_empty() {
+            return false;
+        }
+        // With `["*", "!keys/"]`, the files in `keys` do not match, although `*` fits their names.
+        let whole = format!("{start}{path}");
+        let parts = std::iter::successors(Some(whole.as_str()), |path| parent(path)).enumerate();
+        let found = Vec::from_iter(parts.map(|(up, part)| patterns.matched(os_path(part), up > 0)));
+        found.iter().any(Match::is_ignore) && !found.iter().any(Match::is_whitelist)
+    }
+}
+
+fn has_patterns(file: &ManifestFile) -> bool {
+    file.path == ".git/info/exclude" || file.path == ".gitignore" || file.path.ends_with("/.gitignore")
+}
+
+/// The blobs that [`BlobStore::private_files`] reads.
+#[must_use]
+pub fn private_file_sources(files: &Manifest) -> Vec<(ContentId, u64)> {
+    let has_list = files.get(PRIVATE_FILE).is_some();
+    let mut sources = Vec::new();
+    for file in &files.files {
+        if let FileKind::File { content, size, .. } = file.kind
+            && (file.path == PRIVATE_FILE || is_git_config(&file.path) || (!has_list && has_patterns(file)))
+        {
+            sources.push((content, size));
+        }
+    }
+    sources
+}
+
+impl BlobStore {
+    /// The list that a manifest has as [`PRIVATE_FILE`]. If that is invalid, all files are private.
+    ///
+    /// # Errors
+    /// The list cannot be read.
+    pub fn listed_private_files(&self, files: &Manifest) -> Result<Option<PrivateFiles>, BlobError> {
+        if files.get(PRIVATE_FILE).is_none() {
+            return Ok(None);
+        }
+        let list = codec::from_text(&self.text_in(files, PRIVATE_FILE)?);
+        Ok(list.or_else(|| Some(PrivateFiles::among(files.files.iter().map(|file| (file.path.as_str(), true))))))
+    }
+
+    /// The private files of a manifest with a user's directory. If it has no list, as in earlier releases, its own
+    /// `.gitignore` files decide. A configuration of git with a login is always private.
+    ///
+    /// # Errors
+    /// One of [`private_file_sources`] cannot be read.
+    pub fn private_files(&self, files: &Manifest) -> Result<PrivateFiles, BlobError> {
+        let mut private = match self.listed_private_files(files)? {
+            Some(list) => list,
+            None => self.ignored_in(files)?,
+        };
+        for file in files.files.iter().filter(|file| is_git_config(&file.path)) {
+            if has_git_login(&self.text_in(files, &file.path)?) && !private.contains(&file.path) {
+                private.paths.insert(file.path.clone());
+            }
+        }
+        Ok(private)
+    }
+
+    fn ignored_in(&self, files: &Manifest) -> Result<PrivateFiles, BlobError> {
+        let mut patterns = BTreeMap::<&str, String>::new();
+        // `.git/info/exclude` is sorted before `.gitignore`, and is weaker.
+        for file in files.files.iter().filter(|file| has_patterns(file)) {
+            let text = patterns.entry(file.path.strip_suffix(".gitignore").unwrap_or_default()).or_default();
+            text.push_str(&self.text_in(files, &file.path)?);
+            text.push('\n');
+        }
+        if patterns.is_empty() {
+            return Ok(PrivateFiles::default());
+        }
+        let entries = files.files.iter().map(|file| (file.path.as_str(), file.kind == FileKind::EmptyDirectory));
+        Ok(git_ignored::matching(entries, "", |directory| patterns.get(directory).cloned().unwrap_or_default()))
+    }
+
+    fn text_in(&self, files: &Manifest, path: &str) -> Result<String, BlobError> {
+        let Some(id) = files.get(path).and_then(content) else { return Ok(String::new()) };
+        Ok(git_ignored::decoded(&self.read_small(id, codec::MANIFEST_MAX as u64)?))
+    }
+}

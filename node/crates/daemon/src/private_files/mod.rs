@@ -1,0 +1,68 @@
+//! Reads which of a job's stored files only its user may see. `hashes.rs` keeps others from getting them by their hashes.
+//! `docs/design/private-files.md` has the design.
+
+mod hashes;
+
+use std::sync::Arc;
+
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
+use proto::{GroupSpec, Manifest};
+
+use crate::error::{NodeError, blocking};
+use crate::replication::Replication;
+use blobs::BlobStore;
+pub use hashes::PrivateHashes;
+
+/// The private files of a manifest with a user's directory.
+///
+/// # Errors
+/// No reachable node has the files that say this.
+pub async fn of_directory(
+    replication: &Replication,
+    blobs: &BlobStore,
+    files: &Manifest,
+) -> Result<PrivateFiles, NodeError> {
+    let sources = blobs::private_file_sources(files);
+    if sources.is_empty() {
+        return Ok(PrivateFiles::default());
+    }
+    replication.fetch_blobs(&sources, |_| ()).await?;
+    let (blobs, files) = (blobs.clone(), files.clone());
+    blocking(move || Ok(blobs.private_files(&files)?)).await
+}
+
+/// Whether the outputs of such a job can have files that it has not written.
+#[must_use]
+pub fn has_given_outputs(spec: &GroupSpec) -> bool {
+    spec.external_process.is_some() || spec.options.checkpoint.is_some()
+}
+
+/// The private files among the `outputs` of a job, and their user. The outputs of a script that was started by hand are
+/// its whole directory, and a checkpoint directory is stored with the submitted files in it.
+///
+/// # Errors
+/// The same.
+pub async fn of_outputs(
+    replication: &Arc<Replication>,
+    blobs: &BlobStore,
+    spec: &GroupSpec,
+    outputs: &Manifest,
+) -> Result<(PrivateFiles, String), NodeError> {
+    let mut private = PrivateFiles::default();
+    if spec.external_process.is_some() || (has_given_outputs(spec) && outputs.get(PRIVATE_FILE).is_some()) {
+        private = of_directory(replication, blobs, outputs).await?;
+    } else if let Some(bundle) = spec.bundle.filter(|_| has_given_outputs(spec)) {
+        // An earlier release has stored these outputs, or the node of the last attempt was lost.
+        match replication.fetch_manifest(bundle.manifest).await {
+            Ok(submitted) => {
+                let given = of_directory(replication, blobs, &submitted).await?;
+                private = given.unchanged_in(&submitted, outputs, |path| spec.options.is_saved(path));
+            }
+            // The results of a job may be kept for longer than its code.
+            Err(NodeError::Unreachable(_)) if replication.is_lost(bundle.manifest).await => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let user = private.user.take().unwrap_or_else(|| spec.user.clone());
+    Ok((private, user))
+}
