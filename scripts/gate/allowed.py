@@ -21,6 +21,7 @@ SKIPS = [
         "(Python package|sweeps), test_(cache|cache_key|jobs|ml_lab|optuna|orbit|stages|tensorboard|tracking)",
         "(cloudpickle|numpy|Optuna|pandas|polars|pytest|scikit-learn|TensorBoard) is not installed.*",
     ),
+    ("workspaces.*", "TensorBoard is not installed"),
     ("services, test_services", "scikit-learn is not installed"),
     ("services, test_model_packages", "scikit-learn, pandas or cloudpickle is not installed"),
     # The step for test_jobs runs this test without pandas.

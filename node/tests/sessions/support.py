@@ -34,6 +34,13 @@ print(server.server_address[1])
 server.serve_forever()"""
 
 
+def first_byte_as_nobody(port):
+    """Only root can call this."""
+    client = f"import os, socket; os.write(1, socket.create_connection(('127.0.0.1', {port})).recv(1))"
+    nobody = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
+    return subprocess.check_output([*nobody, "/usr/bin/python3", "-c", client], timeout=PATIENCE_S)
+
+
 class SessionCase(unittest.TestCase):
     """The tests of a class share their nodes. With `is_ordinary`, the nodes never run as root."""
 

@@ -4,12 +4,11 @@ import json
 import random
 import signal
 import socket
-import subprocess
 import sys
 
 import pytest
 
-from node.tests.sessions.support import IS_ROOT, NOBODY, PATIENCE_S, SessionCase
+from node.tests.sessions.support import IS_ROOT, PATIENCE_S, SessionCase, first_byte_as_nobody
 
 from testing.lab import until
 
@@ -57,9 +56,7 @@ class Commands(SessionCase):
                 client.shutdown(socket.SHUT_WR)
                 self.assertEqual(client.makefile("rb").read(), data[::-1])
         if IS_ROOT:
-            client = f"import socket; print(socket.create_connection(('127.0.0.1', {local})).recv(1))"
-            other = subprocess.check_output(["/usr/bin/python3", "-c", client], user=NOBODY, timeout=PATIENCE_S)
-            self.assertEqual(other, b"b''\n", "the connection of another account is closed")
+            self.assertEqual(first_byte_as_nobody(local), b"", "the connection of another account is closed")
         self.refused("cannot listen on port", "forward", job, f"{local}:{port}")
         self.ok("stop", job)
         self.assertEqual(forward.wait(PATIENCE_S), 0)

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from node.tests.sessions.support import LaptopCase
+from node.tests.sessions.support import IS_ROOT, LaptopCase, first_byte_as_nobody
 
 
 @pytest.mark.thorough
@@ -18,6 +18,8 @@ class Sessions(LaptopCase):
         with concurrent.futures.ThreadPoolExecutor() as pool:
             self.assertTrue(list(pool.map(lambda data: self.echoed(port, data), sent)) == sent)
         self.assertRegex(self.ok("audit"), f"ada.*{job} forward")
+        if IS_ROOT:
+            self.assertEqual(first_byte_as_nobody(port), b"", "the connection of another account is closed")
         self.ok("stop", job)
         self.assertEqual(process.wait(), 0)
 

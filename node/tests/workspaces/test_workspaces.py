@@ -5,6 +5,7 @@ import glob
 import http.client
 import json
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -273,6 +274,15 @@ class Workspaces(cases.Nodes):
 
         saved = self.workspace("save")["last_save"]
         self.assertEqual(self.workspace("move")["last_save"]["node"], saved["node"])
+
+    @pytest.mark.skipif(not shutil.which("tensorboard"), reason="TensorBoard is not installed")
+    def test_tensorboard_opens_no_port_that_other_accounts_could_reach(self):
+        browser = self.start()
+        until(lambda: browser.request("/tensorboard/data/runs")[::2] == (200, "[]"), "TensorBoard answers")
+        sockets = browser.run("ls -l /proc/$(grep -l 'serve_log[s]' /proc/*/cmdline | cut -d / -f 3)/fd")
+        listening = browser.run("""awk '$4 == "0A" { print $10 }' /proc/net/tcp /proc/net/tcp6""").split()
+        self.assertIn("socket:", sockets)
+        self.assertEqual([inode for inode in listening if f"socket:[{inode}]" in sockets], [])
 
     def test_it_starts_with_the_repository_of_its_directory(self):
         self.write("demo/.gitignore", "logs\n*.pack\n")

@@ -5,6 +5,7 @@ The Python of the command ``tensorboard`` runs this file. Its arguments are the 
 
 import os
 import sys
+import threading
 from typing import Any
 
 from tensorboard import program
@@ -29,12 +30,13 @@ class QuietHandler(serving.WSGIRequestHandler):
         """An open tab sends requests all the time, which would fill the log of the workspace."""
 
 
-def main() -> int:
+def main() -> None:
     board = program.TensorBoard(server_class=Server)
     # The fast loader is a second server with a port of its own.
     board.configure(["tensorboard", "--load_fast=false", *sys.argv[2:]])
-    return int(board.main())
+    board.launch()
+    threading.Event().wait()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()
