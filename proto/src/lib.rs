@@ -14,6 +14,7 @@ pub mod checkpoint;
 pub mod cluster;
 pub mod corrections;
 pub mod dependency;
+pub mod destination;
 pub mod directory;
 pub mod ending;
 pub mod history;

@@ -395,15 +395,10 @@ def query(parameters: Dict[str, str]) -> str:
 
 def name_context() -> str:
     """Tells the node whose work a name means first."""
-    from . import _config, _context, _project
+    from . import _project
 
-    project = _config.project_name() or _context.project_name() or _project.declared()
-    project = project or os.environ.get("FOUNDATIONS_DEFAULT_PROJECT")
     user = os.environ.get("FNODE_USER") or os.environ.get("FOUNDATIONS_USER") or ""
-    try:
-        return query({"user": user, "project": project or os.path.basename(os.getcwd())})
-    except (OSError, UnicodeError):
-        return query({"user": user})
+    return query({"user": user, **_project.context()})
 
 
 def _personal_token() -> str:

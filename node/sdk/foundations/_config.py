@@ -6,6 +6,7 @@ The program ``fnode`` reads the configuration files. It is only started if there
 from __future__ import annotations
 
 import os
+from contextvars import ContextVar
 
 from ._errors import brief
 
@@ -76,6 +77,9 @@ config_manager = ConfigManager()
 
 _project_name: Optional[str] = None
 _resources: Dict[str, Any] = {}
+# The setting ``default_project``, by the content of its file. Each request to a node needs it.
+_default_projects: Dict[bytes, Optional[str]] = {}
+_is_reading_default = ContextVar("is_reading_default", default=False)
 
 
 def set_project_name(project_name: str = "default") -> None:
@@ -112,15 +116,30 @@ def project_name() -> Optional[str]:
 
 
 def default_project() -> Optional[str]:
-    """The setting ``default_project``, or None. The program has the same rule for the jobs that it submits."""
-    from ._errors import ConfigurationError
+    """The setting ``default_project``, or None. The program has the same rule for the jobs that it submits.
 
-    name, path = os.environ.get("FOUNDATIONS_DEFAULT_PROJECT"), find_execution_config()
-    try:
-        name = name or (path and _read("read-config", path).get("default_project"))
-    except ConfigurationError:
-        # The caller also reads the object stores from this file, and then warns.
+    :raises ConfigurationError: the file has this key, and is invalid.
+    """
+    name = os.environ.get("FOUNDATIONS_DEFAULT_PROJECT")
+    path = None if name else find_execution_config()
+    if path is None:
+        return name or None
+    with open(path, "rb") as file:
+        content = file.read()
+    # A laptop asks a node to read the file, and that request needs a project too.
+    if content not in _default_projects and not _is_reading_default.get():
+        before = _is_reading_default.set(True)
+        try:
+            _default_projects[content] = _default_project_in(path, content)
+        finally:
+            _is_reading_default.reset(before)
+    return _default_projects.get(content)
+
+
+def _default_project_in(path: str, content: bytes) -> Optional[str]:
+    if b"default_project" not in content.replace(b"\0", b""):
         return None
+    name = _read("read-config", path).get("default_project")
     return str(name) if name else None
 
 

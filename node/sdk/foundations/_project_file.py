@@ -2,7 +2,7 @@
 
 The program is not asked, because a laptop has none, and each request to a node already needs the name of the project.
 Python has no reader for TOML before 3.11, and this file has only texts, lists of texts and switches.
-``node/tests/names/test_finding.py`` gives both readers the same files.
+``node/tests/people/test_finding.py`` gives both readers the same files.
 """
 
 from __future__ import annotations

@@ -21,6 +21,7 @@ __all__ = [
     "get",
     "lineage",
     "list",
+    "move",
     "remove",
     "remove_alias",
     "set_alias",
@@ -36,6 +37,7 @@ files = _ALL.files
 get = _ALL.get
 lineage = _ALL.lineage
 list = _ALL.list
+move = _ALL.move
 remove = _ALL.remove
 remove_alias = _ALL.remove_alias
 set_alias = _ALL.set_alias

@@ -63,7 +63,7 @@ def load_preprocessor(reference: str) -> Any:
 
 
 def reference_of(version: models.Version) -> str:
-    return "{}@{}".format(version.name, version.hash)
+    return "{}/{}@{}".format(version.project, version.name, version.hash)
 
 
 def references_of_job(job_id: str) -> dict[str, list[str]]:
@@ -77,7 +77,8 @@ def references_of_job(job_id: str) -> dict[str, list[str]]:
     if job["state"] != "completed":
         text = "the state of job {} is {}, but only a completed job has a model package"
         raise MissingModelPackageException(text.format(job_id, job["state"]))
-    return {kind: job.get("tags", {}).get(_TAG + kind, "").split() for kind in _references}
+    # Spaces separate the references, but the name of a project may have some too.
+    return {kind: re.findall(r"\S.*?@\S+", job.get("tags", {}).get(_TAG + kind, "")) for kind in _references}
 
 
 def _store(kind: str, value: Any, metadata: dict[str, Any]) -> None:
@@ -91,7 +92,7 @@ def _store(kind: str, value: Any, metadata: dict[str, Any]) -> None:
 
 
 def _name(kind: str) -> str:
-    """The cluster has each name only once, so the name contains the project. All but its first user add their own name."""
+    """The name contains the project, because a service shows it. All but its first user add their own name."""
     name = "{}.package-{}".format(_word(_context.project_name() or "default", "project", 64), kind)
     user = _context.user_name()
     try:

@@ -1,6 +1,6 @@
 """Keys of files, and their names in the cluster. ``datasets/images.zip.v3`` is the version ``images.zip@v3``.
 
-Keys belong to a project, but the cluster has each name only once. If another project has a name, it gets a prefix.
+Keys belong to a project, as names do. Releases up to 0.6.0 gave a name a prefix if another project had it.
 A name with characters that the cluster does not allow gets a hash, and its versions record the original.
 """
 
@@ -12,7 +12,7 @@ import re
 from typing import Any
 
 from foundations._errors import NotFoundError, RefusedError
-from foundations._versions.assets import Assets, Version
+from foundations._versions.assets import Assets, Version, full_name
 
 from ._differences import refuse
 from .handler.job_handler import simplified
@@ -94,7 +94,7 @@ def name_in_key(project: str, stored: str, latest: Version, others: Any) -> str:
 
 
 def own_name(kind: str, project: str, name: str) -> str | None:
-    """The name in the cluster of a file of the project. None if the project has no such file."""
+    """The full name in the cluster of a file of the project. None if the project has no such file."""
     own = _existing(kind, project, _cluster_name(name))
     if own or _cluster_name(name) == name:
         return own
@@ -105,10 +105,9 @@ def own_name(kind: str, project: str, name: str) -> str | None:
 
 
 def stored_name(kind: str, project: str, name: str) -> str:
-    """The name in the cluster for the next version of a file of the project."""
+    """The full name in the cluster for the next version of a file of the project."""
     name = _cluster_name(name)
-    own = _existing(kind, project, name)
-    return own or (name if _project_of(kind, name) in (None, project) else _name_prefix(project) + name)
+    return _existing(kind, project, name) or full_name(project, name)
 
 
 def _cluster_name(name: str) -> str:
@@ -120,7 +119,8 @@ def _cluster_name(name: str) -> str:
 
 def _existing(kind: str, project: str, name: str) -> str | None:
     names = (name, _name_prefix(project) + name)
-    return next((it for it in names if len(it) <= _NAME_MAX and _project_of(kind, it) == project), None)
+    full_names = (full_name(project, it) for it in names if len(it) <= _NAME_MAX)
+    return next((it for it in full_names if _exists(kind, it)), None)
 
 
 def _name_prefix(project: str) -> str:
@@ -128,13 +128,14 @@ def _name_prefix(project: str) -> str:
     return "{}-{}.".format(simplified(project)[:20] or "project", digest(project)[:6])
 
 
-def _project_of(kind: str, stored: str) -> str | None:
-    """The project that has a name of the cluster. None if the name is free, and empty if the project is hidden."""
+def _exists(kind: str, stored: str) -> bool:
+    """False also if the project is hidden."""
     try:
-        return str(ASSETS[kind]._details(stored)["asset"]["project"])
+        ASSETS[kind]._details(stored)
     except NotFoundError:
-        return None
+        return False
     except RefusedError as error:
         if error.status != 403:
             raise
-        return ""
+        return False
+    return True

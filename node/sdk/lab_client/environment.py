@@ -16,7 +16,7 @@ from urllib.parse import unquote, urlsplit
 
 from foundations import __version__, _client, _console, _context, _home, _project
 from foundations._atomic_file import atomic_file
-from foundations._errors import CommandError, DaemonError
+from foundations._errors import DaemonError
 from foundations._versions.assets import Assets
 
 from . import _keys, _runs
@@ -36,7 +36,7 @@ _DOWNLOAD_TIMEOUT_S = 60
 class Environment(ExplainsMissing):
     """The files, experiments, jobs and services of a project.
 
-    :param project: the default is ``LAB_PROJECT``, which every job has, else the name in ``fnode.toml``, or ``default``.
+    :param project: the default is ``LAB_PROJECT``, which every job has, else the project of the working directory.
     :param root_folder: directory for unpacked archives, downloads and experiments. ``temp`` is removed at the end of
         the process. The default is ``DATA_ENVIRONMENT``, or ``environment`` in the working directory. In a
         submitted job, it is in the temporary directory, so that these files are not outputs. A workspace saves it.
@@ -58,7 +58,7 @@ class Environment(ExplainsMissing):
         lab_endpoint: Optional[str] = None,
         lab_api_token: Optional[str] = None,
     ) -> None:
-        self.project = project or os.environ.get("LAB_PROJECT") or _context.project_name() or _project.declared() or "default"
+        self.project = project or os.environ.get("LAB_PROJECT") or _project.current() or "default"
         has_outputs = "FNODE_NODE" in os.environ and "FNODE_WORKSPACE" not in os.environ
         parent = tempfile.gettempdir() if has_outputs else os.curdir
         root_folder = root_folder or os.environ.get("DATA_ENVIRONMENT")
@@ -208,14 +208,7 @@ class Environment(ExplainsMissing):
         experiment = self.active_exp if track_event and self.active_exp and self.active_exp.track_file_events else None
         assets = Assets(data_type, experiment._maker() if experiment else None)
         stored = _keys.stored_name(data_type, self.project, name)
-        try:
-            version = assets.add(stored, file_path, metadata=metadata, project=self.project)
-        except CommandError:
-            # Another project may have taken the name in the meantime.
-            free = _keys.stored_name(data_type, self.project, name)
-            if free == stored:
-                raise
-            version = assets.add(free, file_path, metadata=metadata, project=self.project)
+        version = assets.add(stored, file_path, metadata=metadata)
         key = _keys.key_of(data_type, name, version)
         if experiment:
             experiment.log_output_file(key)

@@ -37,6 +37,7 @@ impl fmt::Display for AssetKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Input {
     pub kind: AssetKind,
+    /// The key of [its series](crate::version::series).
     pub name: String,
     /// The label at the time of the submission.
     pub label: String,

@@ -58,7 +58,8 @@ impl JobKey {
         required.data.iter().for_each(|path| key.add("the paths of --data", path));
         spec.image.iter().for_each(|image| key.add("the image", &image.text()));
         for it in crate::version::inputs(spec) {
-            key.add(&format!("the {} {}", it.kind, it.name), &(it.path, it.manifest, it.pattern));
+            let name = crate::version::series::bare_name(&it.name);
+            key.add(&format!("the {} {name}", it.kind), &(it.path, it.manifest, it.pattern));
         }
         match (&spec.role, member) {
             (JobRole::Trial(trial), _) => key.add("the seed or the objective", &(trial.seed, &trial.objective)),

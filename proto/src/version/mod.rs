@@ -4,6 +4,7 @@
 mod copies;
 mod pattern;
 mod reference;
+pub mod series;
 #[cfg(test)]
 mod tests;
 
@@ -22,12 +23,12 @@ pub use crate::model::input::{AssetKind, Input};
 use crate::model::role::JsonText;
 use crate::{ContentId, GroupSpec, NodeId};
 pub use pattern::Pattern;
-pub use reference::{Reference, Selector, VersionError, check_alias, check_name};
+pub use reference::{Reference, Selector, VersionError, check_alias, check_full_name, check_name};
 
 /// The collection of [`Pin`]s.
 pub const PINS: Collection<Pin> = Collection::json(crate::history::erasure::PIN_DOCUMENTS);
 
-/// The collection with the [`History`] of a name.
+/// The collection with the [`History`] of a series. `name` is [its key](series).
 #[must_use]
 pub fn collection(kind: AssetKind, name: &str) -> Collection<String> {
     Collection::plain(kind.plural()).of(name)
@@ -49,7 +50,7 @@ pub fn pin_changes<D: Documents>(
     Ok(events)
 }
 
-/// All datasets or all models. This includes those whose versions were all removed.
+/// All datasets or all models, by [their keys](series). This includes those whose versions were all removed.
 #[must_use]
 pub fn assets(kind: AssetKind) -> Collection<Asset> {
     Collection::json(kind.plural())
@@ -301,8 +302,7 @@ impl Input {
     /// All files of a version, at the usual path.
     #[must_use]
     pub fn new(kind: AssetKind, name: &str, version: &Version) -> Self {
-        let (label, manifest, path) =
-            (version.label.clone(), version.manifest, collection(kind, name).name().to_owned());
+        let (label, manifest, path) = (version.label.clone(), version.manifest, usual_path(kind, name));
         Self { kind, name: name.to_owned(), label, manifest, pattern: String::new(), path }
     }
 
@@ -310,6 +310,12 @@ impl Input {
     pub fn link(&self) -> Link {
         Link { kind: self.kind, name: self.name.clone(), label: self.label.clone(), manifest: self.manifest }
     }
+}
+
+/// Where a job finds a version, such as `datasets/train`. `name` may have a project.
+#[must_use]
+pub fn usual_path(kind: AssetKind, name: &str) -> String {
+    format!("{}/{}", kind.plural(), series::bare_name(name))
 }
 
 #[must_use]
@@ -351,6 +357,7 @@ pub fn is_within(path: &str, directory: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Link {
     pub kind: AssetKind,
+    /// The key of [its series](series).
     pub name: String,
     /// The label at that time.
     pub label: String,

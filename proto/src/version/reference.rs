@@ -3,11 +3,13 @@
 use std::fmt;
 
 use super::AssetKind;
+use super::series::bare_name;
 
 /// Maximum length of names and aliases in bytes.
 const NAME_MAX: usize = 128;
 /// Minimum number of digits of a hash. Shorter texts are aliases.
 const HASH_MIN: usize = 8;
+const HASH_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
@@ -32,6 +34,7 @@ pub enum VersionError {
 /// Names one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
+    /// `NAME`, `PROJECT/NAME`, or [a lasting name](super::series::lasting_name).
     pub name: String,
     pub selector: Selector,
     /// Whether the text was only a name.
@@ -49,16 +52,26 @@ pub enum Selector {
 }
 
 impl Reference {
-    /// Parses `NAME`, `NAME@SELECTOR`, or a key of ML Lab such as `datasets/NAME.v3`.
+    /// Parses `[PROJECT/]NAME[@SELECTOR]`, or a key of ML Lab such as `datasets/NAME.v3`.
     ///
     /// # Errors
     /// The name or the alias is invalid.
     pub fn parse(kind: AssetKind, text: &str) -> Result<Self, VersionError> {
-        let text = text.strip_prefix(kind.plural()).and_then(|rest| rest.strip_prefix('/')).unwrap_or(text);
-        let parts = text.split_once('@').or_else(|| text.rsplit_once('.').filter(|(_, end)| is_label(end)));
-        let (name, selector) = parts.unwrap_or((text, "latest"));
-        check_name(name)?;
-        Ok(Self { name: name.to_owned(), selector: Selector::parse(selector)?, is_name: parts.is_none() })
+        let last = bare_name(text);
+        let project = &text[..text.len() - last.len()];
+        let of_ml_lab = last.rsplit_once('.').filter(|(_, end)| is_label(end) && !last.contains('@'));
+        let parts = last.split_once('@').or(of_ml_lab);
+        let (name, selector) = parts.unwrap_or((last, "latest"));
+        let is_folder = of_ml_lab.is_some() && project.strip_suffix('/') == Some(kind.plural());
+        let name = if is_folder { name.to_owned() } else { format!("{project}{name}") };
+        check_full_name(name.strip_prefix('/').unwrap_or(&name)).map_err(|_| VersionError::Name(name.clone()))?;
+        Ok(Self { name, selector: Selector::parse(selector)?, is_name: parts.is_none() })
+    }
+
+    /// Whether it can only mean one content.
+    #[must_use]
+    pub fn has_whole_hash(&self) -> bool {
+        matches!(&self.selector, Selector::Hash(text) | Selector::Label(text) if text.len() >= HASH_MAX)
     }
 }
 
@@ -67,7 +80,7 @@ impl Selector {
         match text {
             "latest" => Ok(Self::Latest),
             _ if is_label(text) => Ok(Self::Label(text.to_owned())),
-            _ if (HASH_MIN..=64).contains(&text.len()) && is_hex(text) => Ok(Self::Hash(text.to_owned())),
+            _ if (HASH_MIN..=HASH_MAX).contains(&text.len()) && is_hex(text) => Ok(Self::Hash(text.to_owned())),
             _ if is_number(text) => Ok(Self::Label(format!("v{text}"))),
             _ if is_word(text) => Ok(Self::Alias(text.to_owned())),
             _ => Err(VersionError::Alias(text.to_owned())),
@@ -91,6 +104,17 @@ impl fmt::Display for Selector {
 pub fn check_name(name: &str) -> Result<(), VersionError> {
     let has_version = name.rsplit_once('.').is_some_and(|(_, end)| is_label(end));
     if is_word(name) && !has_version { Ok(()) } else { Err(VersionError::Name(name.to_owned())) }
+}
+
+/// Checks `NAME` or `PROJECT/NAME`. An address such as `models:/NAME` or a path such as `./data` is neither.
+///
+/// # Errors
+/// [`VersionError::Name`].
+pub fn check_full_name(text: &str) -> Result<(), VersionError> {
+    let Some((project, name)) = text.split_once('/') else { return check_name(text) };
+    let is_project =
+        !matches!(project, "" | "." | "..") && !project.ends_with(':') && !project.contains(char::is_control);
+    if is_project && check_name(name).is_ok() { Ok(()) } else { Err(VersionError::Name(text.to_owned())) }
 }
 
 /// # Errors

@@ -68,7 +68,7 @@ pub struct Client {
     /// The protocol to which its requests switch the connection.
     upgrade: Option<&'static str>,
     /// The value of [`CONTEXT_HEADER`].
-    context: Option<HeaderValue>,
+    context: Option<String>,
     /// Whether the command runs in a job of this daemon, and so waits for its restart.
     is_in_job: bool,
     /// In a job, the request that is being sent.
@@ -123,13 +123,9 @@ impl Client {
 
     /// Tells the node whose work a name means first, and whether the command changes that work.
     pub(crate) fn with_names(self, change: bool) -> Self {
-        let project = crate::project::here(None, crate::project::ALL_SOURCES).ok().flatten();
-        let context = query(&[
-            ("user", super::named_user()),
-            ("project", project.unwrap_or_default()),
-            ("change", change.to_string()),
-        ]);
-        Self { context: context[1..].parse().ok(), ..self }
+        let project = crate::project::here().unwrap_or_default();
+        let context = query(&[("user", super::named_user()), ("project", project), ("change", change.to_string())]);
+        Self { context: Some(context[1..].to_owned()), ..self }
     }
 
     /// Creates another client for the same daemon, with its own connection.
@@ -312,8 +308,9 @@ impl Client {
         if let Some(token) = self.authorization()? {
             headers.insert(AUTHORIZATION, token);
         }
-        if let Some(context) = &self.context {
-            headers.insert(CONTEXT_HEADER, context.clone());
+        let context = self.context.as_ref().map(|context| format!("{context}{}", crate::project::destination()));
+        if let Some(context) = context.and_then(|context| context.parse().ok()) {
+            headers.insert(CONTEXT_HEADER, context);
         }
         if let Some(of_job) = of_job {
             of_job.add_to(headers);

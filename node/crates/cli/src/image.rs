@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::project::{self, Source};
+use crate::project;
 use api::image::{AddImageRequest, AddImageResponse, ImageInfo, Images};
 use comfy_table::Cell;
 use proto::{ByteSize, ContentId};
@@ -23,7 +23,7 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
                 Some(path) => send(&mut client, &path, output.is_json()).await?,
                 None => String::new(),
             };
-            let project = project::here(project.as_deref(), Source::Job..=Source::File)?.unwrap_or_default();
+            let project = project::for_work(project.as_deref(), std::path::Path::new("."))?;
             let request = AddImageRequest { name, archive, project, for_job: false };
             output.finish(&add(&mut client, request, output.is_json()).await?, added)
         }
@@ -38,8 +38,15 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
 pub(crate) async fn make_ready(client: &mut Client, name: &str, project: &str, is_quiet: bool) -> Result<(), CliError> {
     let request =
         AddImageRequest { name: name.to_owned(), project: project.to_owned(), for_job: true, ..Default::default() };
-    if add(client, request, is_quiet).await?.image.is_none() && !is_quiet {
-        say(&format!("fnode: the cluster does not store {name}; the node of the job uses its own copy, or pulls it"));
+    match add(client, request, is_quiet).await?.image {
+        _ if is_quiet => {}
+        None => say(&format!(
+            "fnode: the cluster does not store {name}; the node of the job uses its own copy, or pulls it"
+        )),
+        Some(image) if image.project != project => {
+            say(&format!("fnode: the job gets the image {} of project {}", image.name, image.project));
+        }
+        Some(_) => {}
     }
     Ok(())
 }
@@ -58,6 +65,7 @@ async fn add(client: &mut Client, mut request: AddImageRequest, is_quiet: bool) 
         if let Some(image) = response.image {
             bar.set_length(image.bytes);
             (request.name, request.archive) = (format!("{}@{}", image.name, image.id), String::new());
+            request.project = image.project;
         }
     }
 }
@@ -84,6 +92,7 @@ fn added(response: &AddImageResponse) -> String {
     let image = response.image.clone().unwrap_or_default();
     fields(&[
         ("image", format!("{}@{}", image.name, image.id)),
+        ("project", image.project.clone()),
         ("size", format!("{} in {}", ByteSize(image.bytes), counted(image.layers, "layer"))),
         ("copied to", response.copied_to.clone()),
     ])
@@ -93,6 +102,7 @@ fn list(all: &Images) -> String {
     let row = |image: &ImageInfo| {
         let cells = [
             if image.is_current { image.name.clone() } else { format!("{} (old)", image.name) },
+            image.project.clone(),
             image.id.clone(),
             image.architecture.clone(),
             ByteSize(image.bytes).to_string(),
@@ -103,7 +113,7 @@ fn list(all: &Images) -> String {
     };
     let images = match all.images.as_slice() {
         [] => "there are no images; add one with: fnode image add IMAGE".to_owned(),
-        images => table(&["image", "id", "architecture", "size", "user", "added"], images.iter().map(row)),
+        images => table(&["image", "project", "id", "architecture", "size", "user", "added"], images.iter().map(row)),
     };
     let nodes = if all.nodes_with_engine.is_empty() { "none".to_owned() } else { all.nodes_with_engine.join(", ") };
     let engines = fields(&[("engine of this node", all.engine.clone()), ("nodes with an engine", nodes)]);

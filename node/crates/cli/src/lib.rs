@@ -29,6 +29,7 @@ mod pipeline;
 mod pool;
 mod program;
 pub mod project;
+mod repository;
 pub mod run;
 pub mod schedule;
 mod sdk;
@@ -177,6 +178,11 @@ fn named_user() -> String {
 
 /// Executes the commands that need the daemon.
 async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
+    // A mistake in the directory must not keep anybody from looking at the machine.
+    if !matches!(command, Command::Status(_) | Command::Version | Command::Pause | Command::Resume | Command::Limit(_))
+    {
+        project::here()?;
+    }
     let client = if command.changes_work() { client.with_names(true) } else { client };
     match command {
         Command::Run(args) => run::run(client, *args, output).await,

@@ -1,58 +1,99 @@
-//! The project that a command means if `--project` names none. `node/sdk/foundations/_project.py` reads `fnode.toml`
-//! for the Python package.
+//! The project that a command means. `node/sdk/foundations/_project.py` has the same rule for laptops and scripts, and
+//! `node/tests/people/test_finding.py` compares the answers of both.
 
-use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use api::submit::check_project;
+use proto::destination::ProjectSource;
 
+use crate::client::query;
 use crate::default_project;
 use crate::error::CliError;
+use crate::repository::Repository;
 
-/// Where the name can come from. The first source that has one counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
-    /// The job in which this command runs, because the work of a closed project must stay in it.
-    Job,
-    /// The key `project` of `fnode.toml`.
-    File,
-    /// The user's setting `default_project`.
-    Setting,
-    /// The name of the directory.
-    Directory,
-}
+/// What the requests of this command say about the work that it stores, as the end of a query.
+static DESTINATION: OnceLock<String> = OnceLock::new();
 
-/// For work that gets the files of a directory.
-pub const ALL_SOURCES: RangeInclusive<Source> = Source::Job..=Source::Directory;
-
-/// The project that `dir` means. A command that was released with a default of its own leaves out the last sources.
-pub fn find(dir: &Path, sources: RangeInclusive<Source>) -> Result<Option<String>, CliError> {
-    let all = [Source::Job, Source::File, Source::Setting, Source::Directory];
-    for source in all.into_iter().filter(|source| sources.contains(source)) {
-        let name = match source {
-            Source::Job => variable("FNODE_JOB_ID").and(variable("FNODE_PROJECT")),
-            Source::File => local::project_file::read(dir).map_err(CliError::Wrong)?.project,
-            Source::Setting => default_project::read().map_err(|error| CliError::Wrong(error.0))?,
-            Source::Directory => name_of(dir),
-        };
-        if name.is_some() {
-            return Ok(name);
-        }
+/// The project that `dir` means, and the source of that name. The name is empty if no source has one.
+fn find(given: Option<&str>, dir: &Path) -> Result<(String, ProjectSource), CliError> {
+    let of_job = of_job(dir);
+    let declared = match of_job {
+        Some(_) => None,
+        None => local::project_file::read(dir).map_err(CliError::Wrong)?.project,
+    };
+    if let Some(name) = given {
+        return Ok((name.to_owned(), ProjectSource::Option));
     }
-    Ok(None)
+    if let Some(name) = of_job {
+        return Ok((name, ProjectSource::Job));
+    }
+    if let Some(name) = declared {
+        return Ok((name, ProjectSource::File));
+    }
+    if let Some(name) = default_project::read().map_err(|error| CliError::Wrong(error.0))? {
+        return Ok((name, ProjectSource::Setting));
+    }
+    if let Some(name) = Repository::around(dir).and_then(|repository| usable(repository.name())) {
+        return Ok((name, ProjectSource::Repository));
+    }
+    Ok((usable(dir.file_name().and_then(|name| name.to_str())).unwrap_or_default(), ProjectSource::Directory))
 }
 
-/// Like [`find`] for the current directory, unless `--project` is `given`.
-pub fn here(given: Option<&str>, sources: RangeInclusive<Source>) -> Result<Option<String>, CliError> {
-    given.map_or_else(|| find(Path::new("."), sources), |name| Ok(Some(name.to_owned())))
+/// The project in which the names of a command are meant. Empty if it has none.
+pub fn here() -> Result<String, CliError> {
+    Ok(here_with_source()?.0)
+}
+
+pub(crate) fn here_with_source() -> Result<(String, ProjectSource), CliError> {
+    find(None, &without_links(Path::new(".")))
+}
+
+/// Whether `fnode.toml` names the project of the current directory.
+pub(crate) fn is_declared() -> Result<bool, CliError> {
+    Ok(local::project_file::read(Path::new(".")).map_err(CliError::Wrong)?.project.is_some())
+}
+
+/// The project for work that comes from `dir`, unless one is `given`. From now on, the requests of this command let the
+/// node check that the work may go there.
+pub fn for_work(given: Option<&str>, dir: &Path) -> Result<String, CliError> {
+    let full = without_links(dir);
+    let (name, source) = find(given, &full)?;
+    if name.is_empty() {
+        let what = format!("the name of {} cannot be used for a project", dir.display());
+        return Err(CliError::usage(what, "choose a name with --project NAME"));
+    }
+    // A command passes the name that it has found on as an option, so only its first question counts.
+    DESTINATION.get_or_init(|| {
+        let repository = Repository::around(&full).filter(|_| source != ProjectSource::Job);
+        let marks = repository.map(|repository| repository.marks().join("\n")).unwrap_or_default();
+        query(&[("destination", name.as_str()), ("source", source.as_str()), ("repository", &marks)])
+            .replacen('?', "&", 1)
+    });
+    Ok(name)
+}
+
+/// The end of the header `fnode-context`. Empty if this command stores no work.
+pub(crate) fn destination() -> &'static str {
+    DESTINATION.get().map_or("", String::as_str)
+}
+
+/// The work of a closed project must stay in it. A script that a user has started is a job too, but it speaks only for
+/// its working directory.
+fn of_job(dir: &Path) -> Option<String> {
+    let project = variable("FNODE_JOB_ID").and(variable("FNODE_PROJECT"))?;
+    let is_its_own = std::env::var_os("FNODE_ATTEMPT").is_some() || dir == without_links(Path::new("."));
+    is_its_own.then_some(project)
 }
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn name_of(dir: &Path) -> Option<String> {
-    let full = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
-    let name = full.file_name()?.to_str()?;
-    check_project(name).is_ok().then(|| name.to_owned())
+fn without_links(dir: &Path) -> PathBuf {
+    dir.canonicalize().unwrap_or_else(|_| dir.to_owned())
+}
+
+fn usable(name: Option<&str>) -> Option<String> {
+    name.filter(|name| check_project(name).is_ok()).map(str::to_owned)
 }

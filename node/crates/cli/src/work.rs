@@ -17,7 +17,7 @@ use super::exit::Exit;
 use super::jobs::find_job::{find_work, own_user};
 use super::jobs::follow;
 use super::output::{Printer, say, screen};
-use super::project::{self, ALL_SOURCES, Source};
+use super::project;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -137,8 +137,8 @@ impl ListFilter {
         if self.project.is_some() || self.all_projects {
             return Ok(filter);
         }
-        if self.mine || project::here(None, Source::File..=Source::File)?.is_some() {
-            filter.project = project::here(None, ALL_SOURCES)?;
+        if self.mine || project::is_declared()? {
+            filter.project = Some(project::here()?);
         }
         if let Some(project) = filter.project.as_ref().filter(|_| screen::width().is_some()) {
             say(&format!("fnode: this is project {project}; --all-projects shows the others, too"));

@@ -22,7 +22,7 @@ use cli::client::{Client, segment};
 use cli::error::CliError;
 use cli::exit::Exit;
 use cli::jobs::find_job::find_job;
-use cli::project::{self, ALL_SOURCES, Source};
+use cli::project;
 use cli::schedule;
 use cli::service::describe::curl_line;
 use cli::service::wait::{Waited, wait_for_revision};
@@ -39,7 +39,7 @@ pub(crate) async fn serve(mut client: Client, command: ServeCommand, console: Co
                 }
                 found => found?,
             };
-            let project = project::here(project_name.as_deref(), Source::Job..=Source::File)?.unwrap_or_default();
+            let project = project::for_work(project_name.as_deref(), std::path::Path::new("."))?;
             let options = RevisionOptions { job: Some(from_job), ..RevisionOptions::default() };
             let revision = requests::first(&mut client, &options, &project, false).await?;
             start(&mut client, &StartServiceRequest { project, revision, ..Default::default() }, console).await
@@ -220,10 +220,8 @@ impl Monitor {
         console: Console,
     ) -> Result<Self, AtlasError> {
         let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
-        let project = match args.project_name.as_ref().or(config.values.project_name.as_ref()) {
-            Some(given) => given.clone(),
-            None => project::find(&args.directory, ALL_SOURCES)?.unwrap_or_default(),
-        };
+        let given = args.project_name.as_deref().or(config.values.project_name.as_deref());
+        let project = project::for_work(given, &args.directory)?;
         let model = match &args.model_name {
             Some(model) => {
                 let (name, exists) = service_name(client, &project, model).await?;

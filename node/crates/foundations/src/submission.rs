@@ -21,7 +21,7 @@ use cli::args::SubmitArgs;
 use cli::client::Client;
 use cli::error::{CliError, plain};
 use cli::options::{of_values, of_words};
-use cli::project::{self, Source};
+use cli::project;
 use cli::submit::prepare::WorkKind;
 use cli::submit::{self, Submitted};
 use yaml::ConfigError;
@@ -30,8 +30,6 @@ const STARTED: &str = "Job submission started. Ctrl-C to cancel.";
 
 /// Sizes of a bundle, in megabytes, above which a warning is printed, with their descriptions.
 const LARGE_MB: [(f64, &str); 3] = [(500.0, "very large"), (100.0, "large"), (50.0, "rather large")];
-/// The project of stages that are run without a project.
-const STAGES_PROJECT: &str = "default";
 
 /// What to submit, besides the directory. The Python package sends it as JSON.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -245,14 +243,9 @@ impl Submission {
         let config = read_config(&directory, console)?;
         let values = self.values.or(config.values.clone()).or(self.process_values);
         let is_stages = matches!(self.task, AtlasTask::Stages { .. });
-        // A script that a user has started is a job, too. As in Foundations, it submits to the directory's project.
-        let first = if std::env::var_os("FNODE_ATTEMPT").is_some() { Source::Job } else { Source::File };
-        let last = if is_stages { Source::Setting } else { Source::Directory };
-        let project = match values.project_name {
-            Some(project) => Some(project),
-            None => project::find(&directory, first..=last).map_err(|error| ConfigError(error.to_string()))?,
-        };
-        let project = project.unwrap_or_else(|| STAGES_PROJECT.to_owned());
+        let of_options = self.options.iter().rev().find_map(|option| option.strip_prefix("--project="));
+        let project = project::for_work(of_options.or(values.project_name.as_deref()), &directory)
+            .map_err(|error| ConfigError(error.to_string()))?;
         // Stages have their own parameters.
         let params =
             if is_stages { None } else { self.params.or_else(|| config.params.as_ref().map(AtlasParams::from)) };

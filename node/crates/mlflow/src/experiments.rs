@@ -1,8 +1,9 @@
-//! The routes about experiments. Every project is one.
+//! The routes about experiments. Every project is one. A client in a project creates its experiments within that project.
 
 use std::collections::BTreeMap;
 
 use daemon::{NodeHandle, unix_ms};
+use proto::scope::WrittenName;
 use serde_json::{Value, json};
 
 use crate::call::{MlflowCall, check_count};
@@ -14,6 +15,7 @@ use server::auth::rights::Level;
 use server::mlflow::documents::written;
 use server::mlflow::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use server::mlflow::experiments::{COLLECTION, DEFAULT_ID, DEFAULT_PROJECT, Experiment, id_of_project};
+use server::scope;
 
 const NAME_MAX: usize = 500;
 /// Leaves room for a number at the end of the project's name.
@@ -28,10 +30,21 @@ fn to_json(experiment: &Experiment) -> Value {
         &experiment.location
     };
     json!({
-        "experiment_id": experiment.id, "name": experiment.name, "project": experiment.project, "artifact_location": location,
+        "experiment_id": experiment.id, "name": shown_name(experiment), "project": experiment.project, "artifact_location": location,
         "lifecycle_stage": if experiment.is_deleted { "deleted" } else { "active" }, "tags": pairs_json(&experiment.tags),
         "creation_time": experiment.created_unix_ms, "last_update_time": experiment.updated_unix_ms,
     })
+}
+
+/// The name with which the caller finds it.
+fn shown_name(experiment: &Experiment) -> String {
+    let own = scope::own_project();
+    let is_near = if own.is_empty() { experiment.user == scope::own_user() } else { experiment.project == own };
+    if is_near || experiment.part.is_empty() {
+        experiment.name.clone()
+    } else {
+        format!("{}/{}", experiment.project, experiment.name)
+    }
 }
 
 impl Searchable for Experiment {
@@ -81,27 +94,66 @@ pub(crate) async fn find(call: &MlflowCall, id: &str) -> Result<Experiment> {
     Ok(experiment)
 }
 
-fn check_unused(all: &BTreeMap<String, Experiment>, name: &str, own_id: &str) -> Result<()> {
-    match all.values().any(|other| other.has_name(name) && other.id != own_id) {
-        true => Err(Error(Code::Exists, format!("Experiment '{name}' already exists"))),
-        false => Ok(()),
+/// The experiment that the caller means with a name. A client asks for it before it logs, and creates it if there is
+/// none. So a name that only another project has is unknown, and not refused.
+fn named(node: &NodeHandle, name: &str) -> Result<Option<Experiment>> {
+    let (own, user, all) = (scope::own_project(), scope::own_user(), all(node)?);
+    let written = WrittenName::parse("experiment", name);
+    let in_full = all.values().find(|it| written.project == Some(&it.project) && it.has_name(written.name));
+    let with_name: Vec<&Experiment> = all.values().filter(|it| it.has_name(name)).collect();
+    // A project that was first used later can have the name of a renamed experiment.
+    let newest = |is_meant: &dyn Fn(&Experiment) -> bool| {
+        with_name.iter().copied().filter(|it| is_meant(it)).max_by_key(|it| it.updated_unix_ms)
+    };
+    if own.is_empty() {
+        // Such a client cannot say in which project it is. It means the experiment of its user, or a whole project.
+        let mut of_user = with_name.iter().copied().filter(|it| it.user == user);
+        return match (of_user.next(), of_user.next()) {
+            (Some(one), Some(other)) => {
+                let names = format!("{}/{name} or {}/{name}", one.project, other.project);
+                Err(invalid(format!("you have this experiment in several projects; write {names}")))
+            }
+            (only, _) => Ok(only.or(newest(&|it| it.part.is_empty())).or(in_full).cloned()),
+        };
     }
+    // A script finds the same experiment by hand and as a job, unless that would take runs out of a closed project.
+    let is_open = !node.policy()?.closed.contains(&own);
+    let of_user = newest(&|it| it.part.is_empty() && (it.id == DEFAULT_ID || is_open && it.user == user));
+    Ok(newest(&|it| it.project == own).or(in_full).or(of_user).cloned())
+}
+
+fn check_unused(node: &NodeHandle, name: &str, own_id: &str) -> Result<()> {
+    match named(node, name)? {
+        Some(other) if other.id != own_id => Err(Error(Code::Exists, format!("Experiment '{name}' already exists"))),
+        _ => Ok(()),
+    }
+}
+
+/// A new experiment in the project `own`. Without one, it is a new project.
+fn place(all: &BTreeMap<String, Experiment>, own: &str, name: &str) -> Option<Experiment> {
+    let base = name[..name.floor_char_boundary(PROJECT_MAX)].trim_matches('/').replace('/', "-");
+    let words = std::iter::once(base.clone()).chain((2..=COUNT_MAX + 2).map(|number| format!("{base}-{number}")));
+    let with_word = |word: String| {
+        if own.is_empty() {
+            return Experiment::new(&word);
+        }
+        let part = format!("{own}/{word}");
+        Experiment { id: id_of_project(&part), part, ..Experiment::new(own) }
+    };
+    let mut candidates = words.filter(|word| api::submit::check_project(word).is_ok()).map(with_word);
+    candidates.find(|experiment| !all.contains_key(&experiment.id))
 }
 
 pub(crate) async fn create(call: &MlflowCall) -> MlflowReply {
     let fields = call.fields();
     let (name, location) = (fields.name("name", NAME_MAX)?, fields.text("artifact_location")?);
     let _editing = call.lock().await;
+    let wanted = name.to_owned();
+    call.blocking(move |node| check_unused(node, &wanted, "")).await?;
     let all = call.blocking(all).await?;
-    check_unused(&all, name, "")?;
     check_count(all.len(), COUNT_MAX, "experiments")?;
-    let base = name[..name.floor_char_boundary(PROJECT_MAX)].trim_matches('/').replace('/', "-");
-    let mut projects =
-        std::iter::once(base.clone()).chain((2..=COUNT_MAX + 2).map(|number| format!("{base}-{number}")));
-    let is_free =
-        |project: &String| api::submit::check_project(project).is_ok() && !all.contains_key(&id_of_project(project));
-    let project = projects.find(is_free).ok_or_else(|| fields.wrong("name"))?;
-    rights::require(&project, Level::Write)?;
+    let place = place(&all, &scope::own_project(), name).ok_or_else(|| fields.wrong("name"))?;
+    rights::require(&place.project, Level::Write)?;
     let (user, now) = (call.user().await?, unix_ms());
     let experiment = Experiment {
         name: name.to_owned(),
@@ -111,7 +163,7 @@ pub(crate) async fn create(call: &MlflowCall) -> MlflowReply {
         tags: fields.pairs("tags", Fields::tag)?,
         created_unix_ms: now,
         updated_unix_ms: now,
-        ..Experiment::new(&project)
+        ..place
     };
     call.node().write(written(&COLLECTION, &experiment.id, &experiment)?).await?;
     Ok(json!({"experiment_id": experiment.id}).to_string())
@@ -124,9 +176,8 @@ pub(crate) async fn get(call: &MlflowCall) -> MlflowReply {
 
 pub(crate) async fn get_by_name(call: &MlflowCall) -> MlflowReply {
     let name = call.fields().required("experiment_name")?;
-    // A project that was first used later can have the name of a renamed experiment.
-    let found =
-        call.blocking(all).await?.into_values().filter(|it| it.has_name(name)).max_by_key(|it| it.updated_unix_ms);
+    let wanted = name.to_owned();
+    let found = call.blocking(move |node| named(node, &wanted)).await?;
     let experiment = found.ok_or_else(|| not_found(format!("Could not find experiment with name '{name}'")))?;
     rights::require(&experiment.project, Level::Read)?;
     Ok(json!({"experiment": to_json(&experiment)}).to_string())
@@ -158,7 +209,7 @@ pub(crate) async fn rename(call: &MlflowCall) -> MlflowReply {
         call.check_right_in(&experiment.project, &experiment.user, "experiment")?;
         experiment.check_active()?;
         experiment.name = call.fields().name("new_name", NAME_MAX)?.to_owned();
-        check_unused(&all(call.node())?, &experiment.name, &experiment.id)
+        check_unused(call.node(), &experiment.name, &experiment.id)
     })
     .await
 }

@@ -139,13 +139,14 @@ impl Mlflow {
         // These routes write a whole document. It must contain what the client has just changed on another node.
         let is_edit =
             ["registered-models/", "model-versions/", "experiments/"].iter().any(|kind| route.starts_with(kind));
+        let names_model = is_edit && !route.starts_with("experiments/") && route != "registered-models/create";
         if let Some(name) = ["run_id", "name", "experiment_id"].iter().find_map(|key| call.fields().0[*key].as_str()) {
             rights::note_target(name);
         }
         if is_edit && is_change && !route.ends_with("/create") {
             call.node().replication().catch_up().await?;
         }
-        if is_edit && !route.starts_with("experiments/") {
+        if names_model {
             versions::check_level(&call, level).await?;
         }
         let handler = || find_handler(&call, method, route).ok_or_else(|| Error::no_endpoint(method, path));
@@ -153,7 +154,7 @@ impl Mlflow {
         // The client may have just created the object on another node.
         if matches!(reply, Err(Error(Code::NotFound, _))) {
             call.node().replication().catch_up().await?;
-            if is_edit && !route.starts_with("experiments/") {
+            if names_model {
                 versions::check_level(&call, level).await?;
             }
             reply = handler()?.await;

@@ -111,13 +111,14 @@ impl Records {
         Ok(Some(Self { id, spec, group, job, line, details }))
     }
 
-    pub(crate) fn project(&self) -> &str {
+    /// The key of its experiment.
+    pub(crate) fn experiment(&self) -> &str {
         self.line.tags.get(EXPERIMENT_TAG).unwrap_or(&self.spec.project)
     }
 
     pub(crate) fn artifact_uri(&self) -> String {
         match self.details.artifact_uri.as_str() {
-            "" => format!("mlflow-artifacts:/{}/{}/artifacts", id_of_project(self.project()), run_id(self.id)),
+            "" => format!("mlflow-artifacts:/{}/{}/artifacts", id_of_project(self.experiment()), run_id(self.id)),
             uri => uri.to_owned(),
         }
     }
@@ -179,7 +180,7 @@ impl Records {
             params: params(&self.spec, summary),
             tags: self.tags(),
             datasets: details.datasets.clone(),
-            experiment: id_of_project(self.project()),
+            experiment: id_of_project(self.experiment()),
             is_deleted: self.line.archived,
             json: String::new(),
         };

@@ -63,7 +63,7 @@ pub(crate) fn check_writable(call: &MlflowCall, run: &Records) -> Result<()> {
     if run.line.archived {
         return Err(invalid(format!("The run {} must be in the 'active' state; restore it first", run_id(run.id))));
     }
-    Experiment::of_project(call.node(), run.project())?.check_active()
+    Experiment::with_key(call.node(), run.experiment())?.check_active()
 }
 
 /// Changes the details of the requested run. `change` returns further events.
@@ -105,7 +105,7 @@ fn calling_job(call: &MlflowCall) -> Result<Option<Records>> {
 /// The experiment for a new run or model. In a job, the default is the project of the job.
 pub(crate) async fn chosen_experiment(call: &MlflowCall) -> Result<Experiment> {
     let experiment = match (call.fields().text("experiment_id")?, calling_job(call)?) {
-        ("" | DEFAULT_ID, Some(job)) => Experiment::of_project(call.node(), &job.spec.project)?,
+        ("" | DEFAULT_ID, Some(job)) => Experiment::with_key(call.node(), &job.spec.project)?,
         (id, _) => experiments::find(call, if id.is_empty() { DEFAULT_ID } else { id }).await?,
     };
     rights::require(&experiment.project, Level::Write)?;
@@ -162,8 +162,8 @@ async fn adopt_job(call: &MlflowCall, experiment: &Experiment, tags: &Pairs) -> 
     };
     run.details = Details { attempt, ..new_details(call, experiment, run.id)? };
     let mut events = set_tags(&mut run, tags.clone())?;
-    if experiment.project != run.project() {
-        let mark = Mark::Tagged { key: EXPERIMENT_TAG.to_owned(), value: experiment.project.clone() };
+    if experiment.key() != run.experiment() {
+        let mark = Mark::Tagged { key: EXPERIMENT_TAG.to_owned(), value: experiment.key().to_owned() };
         events.push(Event::Marked { job: run.id, mark });
     }
     if experiment.project != run.spec.project {
@@ -193,7 +193,11 @@ pub(crate) async fn create_client_run(
     rights::note_target(id);
     let started = call.fields().unsigned("start_time")?.filter(|&time| time > 0).unwrap_or_else(unix_ms);
     let mut details = Details { is_model_only, ..new_details(call, experiment, id)? };
-    let marks = tag_events(id, &mut details, tags);
+    let mut marks = tag_events(id, &mut details, tags);
+    if experiment.key() != experiment.project {
+        let mark = Mark::Tagged { key: EXPERIMENT_TAG.to_owned(), value: experiment.key().to_owned() };
+        marks.push(Event::Marked { job: id, mark });
+    }
     // The first event may be stored alone. A document without its job does no harm.
     let events = [vec![details.written(id)?], client_runs::creation(call.node().me(), id.group, spec, started), marks];
     call.node().write_all(events.concat()).await?;
@@ -205,7 +209,7 @@ pub(crate) async fn create_client_run(
 }
 
 fn reply(call: &MlflowCall, run: &Records) -> MlflowReply {
-    let experiment = Experiment::of_project(call.node(), run.project())?;
+    let experiment = Experiment::with_key(call.node(), run.experiment())?;
     Ok(format!("{{\"run\":{}}}", to_json(&run.to_run(call.node())?, experiment.is_deleted)))
 }
 
@@ -268,8 +272,8 @@ pub(crate) async fn search(call: &MlflowCall) -> MlflowReply {
         // A job finds what it has just logged.
         with_current(call, job, false).await;
     }
-    let projects = experiments.values().map(|experiment| experiment.project.clone()).collect();
-    let runs = server::search::runs(&call.mlflow.index, call.node().clone(), projects, read_run).await?;
+    let keys = experiments.values().map(|experiment| experiment.key().to_owned()).collect();
+    let runs = server::search::runs(&call.mlflow.index, call.node().clone(), keys, read_run).await?;
     experiments.retain(|_, experiment| experiment.is_deleted);
     call.blocking(move |_| {
         let is_deleted = |run: &MlflowRun| run.is_deleted || experiments.contains_key(&run.experiment);

@@ -1,9 +1,10 @@
-//! The routes about versions of registered models, their aliases and their stages. Every user may add a version. Only
-//! the user of the model decides which versions have aliases and stages.
+//! The routes about versions of registered models, their aliases and their stages. Whoever may write to its project
+//! may add a version. Only the user of the model decides which versions have aliases and stages.
 
 use daemon::jobs::clients::receive::Addition;
 use daemon::unix_ms;
 use proto::history::event::{Event, Mark};
+use proto::scope::SHELF;
 use serde_json::{Value, json};
 
 use crate::call::{MlflowCall, check_count, decode_path};
@@ -19,7 +20,7 @@ use server::mlflow::registry;
 use server::mlflow::versions::{
     Version, Versions, alias_collection, project, projects, readable, registered_sizes, version_collection,
 };
-use server::storage_quota;
+use server::{scope, storage_quota};
 
 const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 const VERSIONS_MAX: usize = 10_000;
@@ -28,7 +29,7 @@ const ALIAS_MAX: usize = 255;
 
 async fn of_name(call: &MlflowCall, name: &str) -> Result<Versions> {
     let name = name.to_owned();
-    call.blocking(move |node| Versions::read(node, registry::find(node, &name)?)).await
+    call.blocking(move |node| Versions::read(node, crate::registry::find(node, &name)?)).await
 }
 
 async fn requested(call: &MlflowCall) -> Result<Versions> {
@@ -58,7 +59,7 @@ fn to_json(versions: &Versions, version: &Version) -> Value {
     let aliases: Vec<_> =
         versions.aliases.iter().filter(|(_, id)| **id == version.id).map(|(alias, _)| alias).collect();
     json!({
-        "name": versions.model.name, "version": version.number.to_string(), "user_id": version.user, "status": "READY",
+        "name": versions.model.shown_name(), "version": version.number.to_string(), "user_id": version.user, "status": "READY",
         "source": version.source, "run_id": version.run, "run_link": version.run_link, "aliases": aliases,
         "model_id": version.logged_model, "current_stage": version.stage, "description": version.description,
         "tags": pairs_json(&version.tags), "creation_timestamp": version.created_unix_ms,
@@ -92,12 +93,16 @@ async fn write(versions: &Versions, call: &MlflowCall, changed: &[Version]) -> R
 
 /// Checks the level of the caller for the registered model that the request names, if there is one.
 pub(crate) async fn check_level(call: &MlflowCall, level: Level) -> Result<()> {
-    let name = call.fields().0["name"].as_str().filter(|_| !rights::acts_for_all()).map(str::to_owned);
-    let Some(name) = name.filter(|_| call.node().policy().is_ok_and(|policy| policy.is_set_up())) else {
-        return Ok(());
-    };
+    let Some(name) = call.fields().0["name"].as_str().map(str::to_owned) else { return Ok(()) };
     call.blocking(move |node| {
-        let Ok(model) = registry::find(node, &name) else { return Ok(()) };
+        let own = scope::own_project();
+        let Ok(model) = registry::find(node, &own, &name) else { return Ok(()) };
+        if level > Level::Read {
+            registry::find_to_change(node, &own, &name)?;
+        }
+        if rights::acts_for_all() || !node.policy()?.is_set_up() {
+            return Ok(());
+        }
         Ok(projects(node, model)?.iter().try_for_each(|project| rights::require(project, level))?)
     })
     .await
@@ -126,6 +131,7 @@ pub(crate) async fn create(call: &MlflowCall) -> MlflowReply {
     }
     // A version keeps its run from being deleted, and puts the model into the project of the run.
     project(call.node(), &version)?.iter().try_for_each(|project| rights::require(project, Level::Write))?;
+    check_contributor(call, &versions, &version)?;
     if let Some(path) = version.location.strip_prefix("mlflow-artifacts:")
         && let Ok((run, path)) = crate::artifacts::locate(call, path)
     {
@@ -146,8 +152,26 @@ pub(crate) async fn create(call: &MlflowCall) -> MlflowReply {
     version.number = call.node().next_number(&versions.model.id, unused).await?;
     write(&versions, call, std::slice::from_ref(&version)).await?;
     // There may be no logged model, or it may belong to another user.
-    let _ = logged_models::add_version(call, &version.logged_model, &versions.model.name, version.number).await;
+    let _ = logged_models::add_version(call, &version.logged_model, &versions.model.shown_name(), version.number).await;
     reply(&versions, call, &version)
+}
+
+/// Two colleagues whose clients are in no project may choose the same name by chance. So a model without a project takes
+/// the version of another user only from a project that it has versions of, or if the shelf is named.
+fn check_contributor(call: &MlflowCall, versions: &Versions, version: &Version) -> Result<()> {
+    let model = &versions.model;
+    let is_named = registry::parse(call.fields().required("name")?).project.is_some();
+    if is_named || model.user == version.user || model.full_name().project != SHELF {
+        return Ok(());
+    }
+    let known = projects(call.node(), model.clone())?;
+    if project(call.node(), version)?.is_some_and(|project| known.contains(&project)) {
+        return Ok(());
+    }
+    let (user, name) = (&model.user, &model.name);
+    Err(invalid(format!(
+        "{user} has the model {name}; write PROJECT:{name} for your own, or {SHELF}:{name} to add to it"
+    )))
 }
 
 /// The address of the files of a new version. The node never opens it; only clients do.

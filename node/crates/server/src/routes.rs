@@ -483,7 +483,7 @@ fn version_routes() -> Vec<Route> {
         ($kind:literal) => {[
             Route::new(M::GET, $kind, Reader, "List the names, in sorted order", describe::list).asks::<AssetQuery>().gives::<Assets>(),
             Route::new(M::GET, concat!($kind, "/{reference}"), Reader, "Get a version with its lineage, and the other versions", describe::show).gives::<AssetDetails>(),
-            Route::new(M::PATCH, concat!($kind, "/{reference}"), AnyUser, "Change the description, tags, aliases and metadata", change::change).takes::<ChangeAssetRequest>().gives::<AssetInfo>(),
+            Route::new(M::PATCH, concat!($kind, "/{reference}"), AnyUser, "Change the description, tags, aliases and metadata, or move the name to another project", change::change).takes::<ChangeAssetRequest>().gives::<AssetInfo>(),
             Route::new(M::DELETE, concat!($kind, "/{reference}"), AnyUser, "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>(),
             Route::new(M::POST, concat!($kind, "/{reference}/versions"), AnyUser, "Add a version to a name", change::add).takes::<AddVersionRequest>().gives::<AddVersionResponse>(),
             Route::new(M::POST, concat!($kind, "/{reference}/imports"), Owner, "Store files of this machine for a new version", files::import).takes::<ImportRequest>().gives::<ImportResponse>(),

@@ -33,6 +33,7 @@ use server::auth::rights::Level;
 use server::documents::check_room;
 use server::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use server::state::RouterState;
+use server::versions::labels::LabelForm;
 use server::{submission, turns};
 
 /// Maximum time to wait until the gateway of this node knows a change.
@@ -58,8 +59,10 @@ pub(crate) async fn start(
         return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
     }
     node.replication().catch_up().await?;
-    let draft = RevisionDraft::new(node, Some(&caller), &service.user, request.revision, None, &[]).await?;
-    let project = [&request.project, &draft.project, &job.project].into_iter().find(|project| !project.is_empty());
+    let own = [&request.project, &job.project].into_iter().find(|project| !project.is_empty());
+    let own = own.cloned().unwrap_or_else(server::scope::own_project);
+    let draft = RevisionDraft::new(node, Some(&caller), (&service.user, &own), request.revision, None, &[]).await?;
+    let project = [&own, &draft.project].into_iter().find(|project| !project.is_empty());
     project.map_or("default", String::as_str).clone_into(&mut service.project);
     check_project(&service.project)?;
     let editing = turns::take(node, SERVICES.name()).await?;
@@ -148,7 +151,8 @@ pub(crate) async fn add_revision(
 ) -> Result<StoredService, ApiError> {
     let based_on = request.revision.based_on;
     let base = base_revision(before, based_on)?;
-    let old: RevisionRequest = base.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
+    let mut old: RevisionRequest = base.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
+    LabelForm::Loaded.apply_to_revision(node, &mut old)?;
     // Later revisions build on this one, so whoever cannot act for the user of the service takes it over.
     let user = match caller {
         Some(caller) => submission::work::user_for(caller, &before.service.user).await?,
@@ -157,7 +161,7 @@ pub(crate) async fn add_revision(
     let mut kept = base.map(|base| proto::version::inputs(&base.spec)).unwrap_or_default();
     kept.retain(|input| !names_again(&request, input.kind));
     let revision = inherit(old, request.revision, &request.options)?;
-    let draft = RevisionDraft::new(node, caller, &user, revision, base, &kept).await?;
+    let draft = RevisionDraft::new(node, caller, (&user, &before.service.project), revision, base, &kept).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);

@@ -13,6 +13,7 @@ use serving::StoredService;
 use server::auth::rights;
 use server::error::ApiError;
 use server::submission;
+use server::versions::labels::LabelForm;
 
 /// Interval for looking again while a service follows. It repeats failed updates, and finds MLflow's aliases.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -59,9 +60,11 @@ async fn follow(node: &NodeHandle, name: &str) -> Result<(), ApiError> {
 /// serves. So a rollback or a rejection lasts.
 async fn has_moved(node: &NodeHandle, stored: &StoredService) -> Result<bool, ApiError> {
     let Some(newest) = stored.revisions.values().next_back() else { return Ok(false) };
-    let references: Vec<String> = newest.models.iter().map(|model| model.reference.clone()).collect();
+    let (user, project) = (stored.service.user.as_str(), stored.service.project.as_str());
+    let mut references: Vec<String> = newest.models.iter().map(|model| model.reference.clone()).collect();
+    references.iter_mut().try_for_each(|text| LabelForm::Loaded.rewrite(node, AssetKind::Model, project, text))?;
     let kept = proto::version::inputs(&newest.spec);
-    let resolved = crate::revision::resolve_models(node, &references, &stored.service.user, &kept).await?;
+    let resolved = crate::revision::resolve_models(node, &references, (user, project), &kept).await?;
     Ok(resolved.iter().zip(&newest.models).any(|(now, then)| now.input.manifest != then.manifest))
 }
 

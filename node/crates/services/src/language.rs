@@ -10,7 +10,7 @@ use proto::{GroupSpec, JobId};
 use crate::package::PACKAGE_MANIFEST;
 use server::auth::rights;
 use server::error::ApiError;
-use server::versions::{ResolvedInput, add_inputs, resolve_input};
+use server::versions::{ResolvedInput, add_inputs, lasting_reference, resolve_input};
 
 /// Keeps these formats from older nodes. A single adapter gets the models of its training, among which is its base.
 pub(crate) async fn complete(
@@ -32,14 +32,10 @@ pub(crate) async fn complete(
         if input.kind != proto::version::AssetKind::Model || inputs(spec).iter().any(|own| own.path == input.path) {
             continue;
         }
-        let reference = format!(
-            "{}@{}",
-            input.name,
-            if input.label.starts_with('v') { input.manifest.to_string() } else { input.label }
-        );
+        let reference = lasting_reference(&input);
         let request = InputRequest { kind: AssetKind::Model, reference, pattern: input.pattern, path: input.path };
         // If the base is gone or hidden, the replica says so.
-        if let Ok(base) = resolve_input(node, &request).await
+        if let Ok(base) = resolve_input(node, &spec.project, &request).await
             && base.input.manifest == input.manifest
         {
             add_inputs(node, spec, &[base]).await?;

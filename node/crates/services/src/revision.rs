@@ -8,6 +8,8 @@ use api::version::InputRequest;
 use daemon::{NodeHandle, unix_ms};
 use proto::model::feature::Feature;
 use proto::model::job::{EnvironmentRule, EnvironmentSpec};
+use proto::scope::SHELF;
+use proto::version::series::{Series, bare_name, lasting_name};
 use proto::version::{AssetKind, Input, Reference, Selector, Version, from_text, to_text};
 use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
 use rules::service::{Revision, ServedModel, Service};
@@ -21,8 +23,10 @@ use server::auth::rights;
 use server::error::ApiError;
 use server::lookup::files::StoredFiles;
 use server::lookup::{check_readable, job_id, job_records, view};
+use server::scope;
 use server::submission::{bundle_of, spec_for_any_project};
 use server::versions::labels::LabelForm;
+use server::versions::names::find_series;
 use server::versions::{ResolvedInput, add_inputs, resolve_input};
 
 /// After ten minutes, OpenAI's clients give up by themselves, and send the request again.
@@ -43,11 +47,11 @@ pub(crate) struct RevisionDraft {
 
 impl RevisionDraft {
     /// `request` is complete. `caller` is `None` when an alias has moved: the secrets are then those of `before`.
-    /// `kept` are the models and datasets that the caller has not named again.
+    /// `kept` are the models and datasets that the caller has not named again. Names are meant in the project `own`.
     pub(crate) async fn new(
         node: &NodeHandle,
         caller: Option<&Caller>,
-        user: &str,
+        (user, own): (&str, &str),
         mut request: RevisionRequest,
         before: Option<&Revision>,
         kept: &[Input],
@@ -56,16 +60,17 @@ impl RevisionDraft {
         request.job.iter_mut().for_each(|job| server::submission::name_secrets(node, job));
         let mut job = request.job.clone().unwrap_or_default();
         for input in &mut job.inputs {
-            input.reference = without_colleagues(node, input.kind.into(), &input.reference, user, kept).await?;
+            input.reference = without_colleagues(node, input.kind.into(), &input.reference, (user, own), kept).await?;
         }
-        let mut spec = base_spec(node, caller, user, &job).await?;
+        let mut spec = base_spec(node, caller, (user, own), &job).await?;
         let (mut project, mut made_by) = (String::new(), None);
         let mut written = Vec::new();
         if !request.from_job.is_empty() {
             let (id, of_job) = take_job(node, &request.from_job, before, &mut spec, &mut written).await?;
+            scope::check_flow(node, &format!("job {id}"), &of_job, &spec.project)?;
             (request.from_job, project, made_by) = (id.to_string(), of_job, Some(id));
         }
-        let models = resolve_models(node, &request.models, user, kept).await?;
+        let models = resolve_models(node, &request.models, (user, own), kept).await?;
         let kind = kind_and_files(node, &request, &models, &mut spec).await?;
         if request.no_env {
             spec.environment = None;
@@ -90,13 +95,14 @@ impl RevisionDraft {
             let asset = node.versions().asset(first.input.kind, &first.input.name)?.unwrap_or_default();
             (project, made_by) = (asset.project, first.version.job.parse().ok());
         }
+        let names = shown_names(node, &models, if own.is_empty() { &project } else { own })?;
+        LabelForm::Stored.apply_in(node, own, &mut request)?;
         let models = served(&request.models, &models);
-        LabelForm::Stored.apply_to_revision(node, &mut request)?;
         let revision = Revision {
             service: proto::GroupId([0; 16]),
             created_unix_ms: unix_ms(),
             user: user.to_owned(),
-            source: source(&job, &models, &request.from_job),
+            source: source(&job, &names, &request.from_job),
             job: made_by,
             models,
             is_command,
@@ -134,7 +140,7 @@ impl RevisionDraft {
 fn served(references: &[String], models: &[ResolvedInput]) -> Vec<ServedModel> {
     let served = |(reference, model): (&String, &ResolvedInput)| ServedModel {
         reference: reference.clone(),
-        name: model.input.name.clone(),
+        name: bare_name(&model.input.name).to_owned(),
         label: model.input.label.clone(),
         manifest: model.input.manifest,
     };
@@ -165,9 +171,21 @@ fn limits(request: &RevisionRequest) -> ReplicaLimits {
     }
 }
 
+/// The versions as the users of a project write them.
+fn shown_names(node: &NodeHandle, models: &[ResolvedInput], project: &str) -> Result<Vec<String>, ApiError> {
+    let mut names = Vec::new();
+    for ResolvedInput { input, .. } in models {
+        let name = match node.versions().asset(input.kind, &input.name)? {
+            Some(asset) => Series { key: input.name.clone(), asset }.full_name().seen_from(project),
+            None => bare_name(&input.name).to_owned(),
+        };
+        names.push(format!("{name}@{}", input.label));
+    }
+    Ok(names)
+}
+
 /// What a revision runs, for people.
-fn source(request: &SubmitRequest, models: &[ServedModel], job: &str) -> String {
-    let models: Vec<String> = models.iter().map(|model| format!("{}@{}", model.name, model.label)).collect();
+fn source(request: &SubmitRequest, models: &[String], job: &str) -> String {
     let command: Vec<&str> = request.image.iter().chain(&request.command).map(String::as_str).collect();
     let sources =
         [command.join(" "), models.join(", "), if job.is_empty() { String::new() } else { format!("job {job}") }];
@@ -179,12 +197,12 @@ fn source(request: &SubmitRequest, models: &[ServedModel], job: &str) -> String 
 async fn base_spec(
     node: &NodeHandle,
     caller: Option<&Caller>,
-    user: &str,
+    (user, own): (&str, &str),
     job: &SubmitRequest,
 ) -> Result<GroupSpec, ApiError> {
     let request = SubmitRequest {
         user: server::auth::acting_user::user(caller.unwrap_or(&Caller::Loopback), user).await.unwrap_or_default(),
-        project: "default".to_owned(),
+        project: if own.is_empty() { SHELF } else { own }.to_owned(),
         command: COMMAND.map(str::to_owned).to_vec(),
         cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
         priority: job.given_priority().unwrap_or(PRIORITY_DEFAULT),
@@ -211,6 +229,7 @@ async fn take_job(
         |before: &&Revision| from_text::<RevisionRequest>(&before.request).is_some_and(|old| old.from_job == text);
     if let Some((before, id)) = before.filter(is_same).zip(text.parse::<JobId>().ok()) {
         check_readable(node, id.group)?;
+        rights::private::require_files_of(node, &before.spec, &spec.user).await?;
         take_environment(&before.spec, spec);
         *written = written::kept(&before.spec, spec);
         return Ok((id, before.spec.project.clone()));
@@ -232,8 +251,9 @@ async fn take_job(
         _ => return Err(refuse("has not ended", "wait for it with: fnode job wait").into()),
     }
     let stored = StoredFiles::of(node, id, &group, Some(record)).await?;
+    let (list, private) = stored.list_to_run(node, &spec.user).await?;
     let files;
-    (files, *written) = written::of_job(id, &stored.list(node).await?, spec);
+    (files, *written) = written::of_job(id, &list, spec);
     stored.fetch(node, &Vec::from_iter(files.contents()), |_| {}).await?;
     take_environment(&job, spec);
     // The job may have changed the file from which its environment was built.
@@ -241,7 +261,7 @@ async fn take_job(
         environment.content = file_in(&files, &environment.path).unwrap_or(environment.content);
     }
     server::submission::fit_to_files(spec, &files)?;
-    spec.bundle = Some(store(node, files).await?);
+    spec.bundle = Some(store(node, rights::private::with_list(node, &files, &private)?).await?);
     Ok((id, job.project.clone()))
 }
 
@@ -269,18 +289,18 @@ async fn store(node: &NodeHandle, files: Manifest) -> Result<proto::model::job::
     Ok(bundle_of(node, &id.to_string()).await?.0)
 }
 
-/// The versions for a service of `user`, which has `kept` some inputs from its last revision.
+/// The versions for a service of `user` in the project `own`, which has `kept` some inputs from its last revision.
 pub(crate) async fn resolve_models(
     node: &NodeHandle,
     references: &[String],
-    user: &str,
+    (user, own): (&str, &str),
     kept: &[Input],
 ) -> Result<Vec<ResolvedInput>, ApiError> {
     let mut models = Vec::new();
     for reference in references {
-        let reference = without_colleagues(node, AssetKind::Model, reference, user, kept).await?;
+        let reference = without_colleagues(node, AssetKind::Model, reference, (user, own), kept).await?;
         let request = InputRequest { kind: AssetKind::Model.into(), reference, ..InputRequest::default() };
-        models.push(resolve_input(node, &request).await?);
+        models.push(resolve_input(node, own, &request).await?);
     }
     Ok(models)
 }
@@ -291,27 +311,30 @@ async fn without_colleagues(
     node: &NodeHandle,
     kind: AssetKind,
     reference: &str,
-    user: &str,
+    (user, own): (&str, &str),
     kept: &[Input],
 ) -> Result<String, ApiError> {
     let Ok(Reference { name, selector: Selector::Latest, .. }) = Reference::parse(kind, reference) else {
         return Ok(reference.to_owned());
     };
-    let served: Vec<_> = kept.iter().filter(|it| it.kind == kind && it.name == name).map(|it| it.manifest).collect();
     node.replication().catch_up().await?;
-    let (versions, wanted) = (node.versions().clone(), name.clone());
-    let history = blocking(move || versions.history(kind, &wanted)).await?;
-    // A model in the registry of MLflow has no history.
-    if served.is_empty() || history.versions().is_empty() {
+    let (handle, own) = (node.clone(), own.to_owned());
+    // The search for the version explains an unknown name, and a model in the registry of MLflow has no history.
+    let Ok(Some((series, history))) = blocking(move || find_series(&handle, kind, &own, &name)).await else {
+        return Ok(reference.to_owned());
+    };
+    let served: Vec<_> =
+        kept.iter().filter(|it| it.kind == kind && it.name == series.key).map(|it| it.manifest).collect();
+    if served.is_empty() {
         return Ok(reference.to_owned());
     }
-    let owner = node.versions().asset(kind, &name)?.unwrap_or_default().owner;
+    let (name, owner) = (bare_name(&series.key), series.asset.owner);
     let counts = |it: &&Version| served.contains(&it.manifest) || it.user == user || it.user == owner;
     let version = history.versions().iter().rfind(counts).ok_or_else(|| {
         let message = format!("the {kind} {name} has only versions that other users have added");
         ErrorBody::new(ErrorCode::Conflict, message, format!("name one of them with --{kind}"))
     })?;
-    Ok(format!("{name}@{}", version.label))
+    Ok(format!("{}@{}", lasting_name(&series.key), version.label))
 }
 
 /// Decides what a replica serves. Without other files, `spec` gets those that its first model needs.
@@ -340,7 +363,7 @@ async fn kind_and_files(
         return Ok(ReplicaKind::Package);
     }
     let served = |ResolvedInput { input, .. }: &ResolvedInput| api::replica::ServedModel {
-        name: input.name.clone(),
+        name: bare_name(&input.name).to_owned(),
         label: input.label.clone(),
         path: input.path.clone(),
     };
@@ -370,7 +393,7 @@ async fn take_model_files(
     if is_package || requirements.is_some() {
         let project = match &maker {
             Some(maker) if model.input.label.starts_with("mlflow") => Some(maker.project.clone()),
-            _ => server::versions::project_of(node, model.input.kind, &model.input.name)?,
+            _ => node.versions().asset(model.input.kind, &model.input.name)?.map(|asset| asset.project),
         };
         rights::foreign::add_sources(spec, project);
         files.files.retain(|file| is_package || file.path == REQUIREMENTS);
@@ -383,7 +406,9 @@ async fn take_model_files(
         && rights::foreign::may_see_bundle(&maker)
         && let Some(bundle) = maker.bundle
         // The files of an old job may be gone. The packages of the node must do then.
-        && let Ok(mut code) = node.replication().fetch_bundle(bundle.manifest).await
+        && let Ok(code) = node.replication().fetch_bundle(bundle.manifest).await
+        && let mut code = rights::private::code_for(node, &maker, &spec.user, code).await?
+        && maker.environment.iter().all(|list| code.get(&list.path).is_some())
     {
         code.files.retain(|file| !proto::version::is_within(&file.path, &model.input.path));
         take_environment(&maker, spec);

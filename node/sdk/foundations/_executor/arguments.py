@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any, BinaryIO, Callable, Dict, Iterable, Set, cast
 
 from .. import _client, _console, _program
+from .._atomic_file import open_private
 from .._cache.storage.container import Container
 from .._errors import DaemonError
 from .._jobs.deployment import _retry
@@ -53,7 +54,7 @@ class ArgumentStore:
         with self._lock:
             if name not in self._files:
                 self._directory = self._directory or tempfile.mkdtemp(prefix="foundations-")
-                with open(os.path.join(self._directory, name), "wb") as file:
+                with open(os.path.join(self._directory, name), "wb", opener=open_private) as file:
                     content.write_to(file)
                 self._files[name] = _File()
             self._files[name].users += 1
@@ -110,7 +111,7 @@ class ArgumentStore:
         # A name remembers its removed versions, so each day has a new one.
         name = self._prefix + time.strftime("-%Y%m%d")
         added = _retry(lambda: client.request("POST", f"/datasets/{name}/versions", request))
-        return f"{name}@{added['version']['hash']}"
+        return f"{self._project}/{name}@{added['version']['hash']}"
 
     def _bundle(self, folder: str) -> str:
         body = {"task": shipping.command_task(["python"]), "values": {"project_name": self._project}}
@@ -139,7 +140,7 @@ class ArgumentStore:
             jobs = client.jobs(project=self._project, user=user, state="unfinished")
             if not any("foundations._executor" in job["command"] for job in jobs):
                 for dataset in old:
-                    client.request("DELETE", "/datasets/" + dataset["name"])
+                    client.request("DELETE", "/datasets/" + _client.segment(f"{dataset['project']}/{dataset['name']}"))
 
 
 def _is_old(version: Dict[str, Any]) -> bool:

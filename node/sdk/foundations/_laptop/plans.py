@@ -11,7 +11,7 @@ import json
 import os
 from typing import Any, Callable
 
-from .. import _client, _config, _project
+from .. import _client, _config, _project_file
 from .._errors import ConfigurationError, SubmissionError
 from . import text
 from .transport import HttpsTransport
@@ -26,6 +26,8 @@ class Copies:
         self.files: dict[str, str] = {}
         # The directories of this machine that the folders stand for.
         self.places = {"here": os.getcwd(), "home": _config.foundations_home()}
+        # The project that this machine has found. The node sees neither the repository nor the settings.
+        self.project = ""
 
     def add_configurations(self) -> None:
         for folder in "here", "home":
@@ -35,13 +37,13 @@ class Copies:
                     self.files[f"{folder}/{below}/{os.path.basename(path)}"] = text.read(path)
 
     def add_directory(self, directory: str) -> str:
-        """Returns the folder for the directory of a job. It has the same name, which is that of the default project."""
+        """Returns the folder for the directory of a job. It has the same name."""
         name = os.path.basename(directory)
         if not name or text.printable(name) != name:
             name = "default"
         self.places["job/" + name] = directory
-        if file := _project.find_file(directory):
-            self.files[f"job/{name}/{_project.FILE_NAME}"] = text.read(file)
+        if file := _project_file.find(directory):
+            self.files[f"job/{name}/{_project_file.FILE_NAME}"] = text.read(file)
         return "job/" + name
 
 
@@ -51,7 +53,7 @@ def ask(
     """Returns the result of a request. `say` gets the messages for the user, with ``warning: `` before warnings."""
     request = {"name": name, "path": path, "input": json.dumps(body), "files": copies.files}
     request["cache_mode"] = os.environ.get("FNODE_CACHE", "")
-    request["default_project"] = os.environ.get("FOUNDATIONS_DEFAULT_PROJECT", "")
+    request["default_project"] = copies.project
     response = transport.repeat(lambda: _client.Client(transport).request("POST", "/laptop/plans", request))
 
     def local(message: str) -> str:

@@ -7,7 +7,7 @@ import posixpath
 import re
 from typing import Any, Sequence
 
-from .. import _client, _console
+from .. import _client, _console, _project
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
 from . import checkout, desk, fetched, hub, listing, plans, slips, text, upload, variables
@@ -38,11 +38,13 @@ class Submission:
         self._entries: dict[str, Entry] = {}
         self.bundle: dict[str, Any] | None = None
         self.sent_bytes = 0
+        self._destination = ("", "", "")
         transport.learn_nodes()
         self._copies.add_configurations()
         self._folder = self._copies.add_directory(directory or "default")
         if directory is not None:
             self._add_job_configuration(directory)
+            self._copies.project = _project.find(directory)[0]
         self.plan = self._ask(None)
 
     def prepare(self) -> dict[str, Any]:
@@ -50,6 +52,7 @@ class Submission:
         root = listing.directory(self._directory or self.plan["dir"])
         if self._directory is None:
             self._folder = self._copies.add_directory(root)
+            self._copies.project = _project.find(root)[0]
         if self.plan["params_file"]:
             _write_parameters(root, self.plan["params_file"])
         if not self.plan["no_bundle"]:
@@ -69,8 +72,10 @@ class Submission:
             desk.add_order_of_times(request, self._entries)
             if self.plan.get("git"):
                 desk.add_repository(root, self._entries)
-        hub.provide(self._client, request, self._say)
-        self._transport.repeat(lambda: self._complete(root))
+        self._destination = (request["project"], self._source(root), root)
+        with _project.storing(*self._destination):
+            hub.provide(self._client, request, self._say)
+            self._transport.repeat(lambda: self._complete(root))
         self._transport.senders[request["bundle"][:10]] = lambda: upload.send_bundle(self._transport, self._entries)
         return request
 
@@ -92,7 +97,8 @@ class Submission:
             return {"id": job["id"], "jobs": count, "held_by": [], "state": job["state"], "warning": ""}
 
         try:
-            answer = self._transport.repeat(post)
+            with _project.storing(*self._destination):
+                answer = self._transport.repeat(post)
         finally:
             self._transport.senders.pop(request["bundle"][:10], None)
         if answer["warning"]:
@@ -126,6 +132,15 @@ class Submission:
             del self._entries[listing.from_manifest(path)]
         if answer["left_out"]:
             self._send_files()
+
+    def _source(self, root: str) -> str:
+        """Where the name of the project has come from."""
+        found, source = _project.find(root)
+        options = self._options()
+        options = options[: options.index("--")] if "--" in options else options
+        is_option = any(word.partition("=")[0] == "--project" for word in options)
+        is_argument = "project_name" in self._body.get("submission", {}).get("values", {})
+        return "option" if is_option or is_argument or found != self.plan["request"]["project"] else source
 
     def _ask(self, say: Say | None) -> dict[str, Any]:
         return plans.ask(self._transport, "plan", self._folder, self._copies, self._body, say)

@@ -24,12 +24,27 @@ TIMEOUT_S = 3.0
 
 
 def start_job_at_import() -> None:
-    """Starts a job if this process is a script or notebook of a user. Raises no exception."""
+    """Starts a job if this process is a script or notebook of a user.
+
+    :raises ConfigurationError: ``fnode.toml`` is invalid. The results would otherwise be missing in their project.
+    """
     if os.environ.get("FOUNDATIONS_COMMAND_LINE") == "True":
         return
     program = _find_program()
     if program is not None:
+        _check_project_file()
         start_job(program)
+
+
+def _check_project_file() -> None:
+    from .. import _project_file
+
+    try:
+        directory = os.getcwd()
+    except OSError:
+        # `start_job` reports this.
+        return
+    _project_file.read(directory)
 
 
 def start_job(program: Program) -> None:
@@ -58,18 +73,20 @@ def _find_program() -> Optional[Program]:
 
 
 def _start_job(program: Program) -> None:
-    from .. import _home
+    from .. import _home, _project
     from . import end
 
     directory = os.getcwd()
-    request = _request(program, directory)
-    if _home.uses_lab():
-        from .._laptop import tracking
+    project, source = _project.find(directory, _given_project(program))
+    request = _request(program, directory, project)
+    with _project.storing(project, source, directory):
+        if _home.uses_lab():
+            from .._laptop import tracking
 
-        object_stores, response = {}, tracking.begin(request)
-    else:
-        object_stores = _object_stores(program)
-        response = _send(program, request, object_stores)
+            object_stores, response = {}, tracking.begin(request)
+        else:
+            object_stores = _object_stores(program)
+            response = _send(program, request, object_stores)
     variables = _variables(response, request["project"], object_stores)
     previous = {name: os.environ.get(name) for name in variables}
     os.environ.update(variables)
@@ -77,20 +94,19 @@ def _start_job(program: Program) -> None:
     program.on_start(response["job"])
 
 
-def _request(program: Program, directory: str) -> Dict[str, Any]:
-    from .. import _config, _project
+def _given_project(program: Program) -> Optional[str]:
+    from .. import _config
 
-    project = (
+    return (
         # Known only if this process has had a job before.
         _config.project_name()
         or program.project_name()
         or os.environ.get("FOUNDATIONS_PROJECT_NAME")
         or os.environ.get("PROJECT_NAME")
-        or _project.declared()
-        or _config.default_project()
-        or os.path.basename(directory)
-        or "default"
     )
+
+
+def _request(program: Program, directory: str, project: str) -> Dict[str, Any]:
     request = {"project": project, "command": program.command(), "directory": directory, "pid": os.getpid()}
     job_id = os.environ.get("FOUNDATIONS_JOB_ID")
     if job_id:

@@ -17,6 +17,7 @@ from .._cache.tracing import untraced, versions
 from .._cache.tracing.pause import pause_tracing
 from .._cache.tracing.trace import recording_traces
 from .._client import segment
+from .._errors import NotFoundError
 from .._json_values import json_text
 
 Names = Union[str, Iterable[str]]
@@ -24,7 +25,7 @@ Names = Union[str, Iterable[str]]
 
 @dataclass(frozen=True)
 class Version:
-    """A version of a dataset or model. Its text is a reference such as ``images@v3``."""
+    """A version of a dataset or model. Its text is a reference such as ``images@v3``, or ``vision/images@v3`` in another project."""
 
     name: str
     #: ``v3``. If both sides of a partition used the number, the newer version is called ``v3-1a2b``.
@@ -42,9 +43,12 @@ class Version:
     job: Optional[str] = field(repr=False, compare=False)
     aliases: List[str] = field(compare=False)
     metadata: Dict[str, Any] = field(repr=False, compare=False)
+    #: The project that has its name.
+    project: str = field(repr=False, default="")
 
     def __str__(self) -> str:
-        return "{}@{}".format(self.name, self.label)
+        name = self.name if self.project == _project.current() else full_name(self.project, self.name)
+        return "{}@{}".format(name, self.label)
 
 
 @dataclass(frozen=True)
@@ -78,6 +82,9 @@ Reference = Union[str, Version]
 class Assets:
     """All datasets, or all models. A reference is ``NAME``, ``NAME@v3``, ``NAME@ALIAS``, ``NAME@HASH`` or a `Version`.
 
+    A name is searched in the current project, and then in the project ``default``. ``vision/images`` is a name of the
+    project ``vision``.
+
     All methods raise `NotFoundError` for an unknown reference, and `NoDaemonError` if no daemon runs.
     """
 
@@ -105,8 +112,7 @@ class Assets:
 
         :param aliases: names such as ``champion`` that then point to the version.
         :param metadata: JSON values that describe the version.
-        :param project: the project of the name. The default is that of the job, or of ``fnode.toml``. A name of another
-            project is refused, unless this is left out and the job's project is open.
+        :param project: the project of a bare name. The default is the current project.
         :param share: lets all users of an open project read a gated or private repository of the Hub.
         :raises CommandError: the source cannot be read, or the node refused the version.
         """
@@ -115,12 +121,12 @@ class Assets:
             tag=_names(tags),
             alias=_names(aliases),
             metadata=json_text(dict(metadata), "metadata") if metadata else None,
-            project=project or (None if self._job or _context.job_id() else _context.project_name()),
+            project=project or (None if "/" in name else _own_choice()),
         )
         options += ["--share"] if share else []
         variables = {"FNODE_JOB_ID": self._job} if self._job else None
         added = _program.run(self._kind, "add", *options, "--", name, os.fspath(source), variables=variables)
-        return _version(name, added["version"])
+        return _version(added, added["version"])
 
     def get(self, reference: Reference, *, pattern: str = "", to: Union[None, str, os.PathLike[str]] = None) -> Path:
         """Brings a version to this machine. Returns the path of its directory, or of its file if it is a single file.
@@ -157,7 +163,7 @@ class Assets:
             # The node belongs to another user of this machine.
             to = _private_copy(use["version"]["hash"], pattern)
         details = self._details(reference)
-        reference = _pinned(details["asset"]["name"], details["version"]["label"], details["version"]["hash"])
+        reference = _text(_version(details["asset"], details["version"]))
         _program.run(self._kind, "get", *_program.options(to=os.fspath(to), pattern=pattern or None), "--", reference)
         return self._file_or_directory(Path(to), details["version"], reference, pattern), details["version"]["hash"]
 
@@ -169,7 +175,8 @@ class Assets:
         """
         found: List[Asset] = []
         while True:
-            filters = {"project": _project.of_list(project), "search": search, "after": found[-1].name if found else ""}
+            after = "{}/{}".format(found[-1].project, found[-1].name) if found else ""
+            filters = {"project": _project.of_list(project), "search": search, "after": after}
             query = _client.query(dict(filters, user=user or "", limit=str(_client.PAGE_SIZE)))
             page = _client.default().request("GET", "/{}s?{}".format(self._kind, query))["assets"]
             found.extend(_asset(asset) for asset in page)
@@ -179,12 +186,12 @@ class Assets:
     def version(self, reference: Reference) -> Version:
         """The version that a reference names now. No files are fetched."""
         details = self._details(reference)
-        return _version(details["asset"]["name"], details["version"])
+        return _version(details["asset"], details["version"])
 
     def versions(self, name: str) -> List[Version]:
         """The newest 200 versions of a name, the newest first."""
         details = self._details(name)
-        return [_version(details["asset"]["name"], version) for version in details["versions"]]
+        return [_version(details["asset"], version) for version in details["versions"]]
 
     def files(self, reference: Reference, pattern: str = "") -> Dict[str, int]:
         """The size in bytes of each file of a version, by its path. No files are fetched."""
@@ -225,6 +232,10 @@ class Assets:
         change = {"description": description, "tags": None if tags is None else _names(tags), "metadata": values}
         self._change(reference, change)
 
+    def move(self, name: str, project: str) -> None:
+        """Moves a name with all its versions to another project. Jobs, schedules and services keep using it."""
+        self._change(name, {"project": project})
+
     def remove(self, reference: Reference, keep: int = 0) -> str:
         """Removes a version. A name without ``@`` means all its versions, except for the newest `keep` ones.
 
@@ -236,7 +247,8 @@ class Assets:
     def _route(self, reference: Reference) -> str:
         if isinstance(reference, Version) and reference.label.startswith("v"):
             # Other versions may have the same content.
-            reference = "{}@v{}-{}".format(reference.name, reference.number, reference.hash)
+            name = full_name(reference.project, reference.name)
+            reference = "{}@v{}-{}".format(name, reference.number, reference.hash)
         return "/{}s/{}".format(self._kind, segment(_text(reference)))
 
     def _details(self, reference: Reference) -> Dict[str, Any]:
@@ -247,17 +259,26 @@ class Assets:
 
     def _submitted_input(self, reference: str) -> str:
         inputs = [it for it in json.loads(os.environ.get("FNODE_INPUTS") or "[]") if it["kind"] == self._kind]
-        meant = [it for it in inputs if it["name"] == reference]
+        meant = [it for it in inputs if self._is_input(reference, it)]
         if inputs and reference.startswith("hf://"):
             address, _, pattern = reference[len("hf://") :].partition(":")
             copies = _client.default().request("GET", self._route(reference) + "/hub-copies")["copies"]
             hashes = {it["hash"] for it in copies if address.partition("@")[2] in ("", it["revision"], it["commit"])}
             meant = [it for it in inputs if it["manifest"] in hashes and pattern in ("", it["pattern"])]
             meant.sort(key=lambda it: not it["path"].startswith(self._kind + "s/"))
-        elif "--" in reference:
-            # The copy of a repository may have another name than its directory.
-            meant += [it for it in inputs if it["path"] == "{}s/{}".format(self._kind, reference)]
-        return _pinned(meant[0]["name"], meant[0]["label"], meant[0]["manifest"]) if meant else reference
+        return _lasting(meant[0]) if meant else reference
+
+    def _is_input(self, reference: str, given: Dict[str, Any]) -> bool:
+        """Whether a name without a version means an input of the job."""
+        if given["path"] == "{}s/{}".format(self._kind, reference):
+            return True
+        if reference.rpartition("/")[2] != given["name"].rpartition("/")[2]:
+            return False
+        try:
+            return self._details(reference)["asset"]["project"] == self._details(_lasting(given))["asset"]["project"]
+        except NotFoundError:
+            # It has moved, or was removed.
+            return "/" not in reference or reference == given["name"]
 
     def _use(self, reference: str, pattern: str) -> Dict[str, Any]:
         """Waits until the node has the files. Each request waits for a few seconds."""
@@ -268,7 +289,7 @@ class Assets:
                 return use
             if ":/" not in reference:
                 # An alias can move in the meantime.
-                reference = _pinned(use["name"], use["version"]["label"], use["version"]["hash"])
+                reference = _text(_version(use, use["version"]))
 
     def _file_or_directory(self, directory: Path, version: Dict[str, Any], reference: str, pattern: str) -> Path:
         if not version["is_file"]:
@@ -289,7 +310,28 @@ def reference_texts(references: Union[None, Reference, Iterable[Reference]]) -> 
 
 def _text(reference: Reference) -> str:
     """A `Version` is named by its hash, because its label can change after a partition."""
-    return _pinned(reference.name, reference.label, reference.hash) if isinstance(reference, Version) else reference
+    if not isinstance(reference, Version):
+        return reference
+    return _pinned(full_name(reference.project, reference.name), reference.label, reference.hash)
+
+
+def full_name(project: str, name: str) -> str:
+    """The text that means a listed name in every project."""
+    if not project:
+        return name
+    return name.replace(":/", ":/{}:".format(project), 1) if name.startswith("models:/") else project + "/" + name
+
+
+def _lasting(given: Dict[str, Any]) -> str:
+    """The version of an input of the job, wherever its name is now."""
+    name = given["name"] if given["label"].startswith("mlflow") else "/" + given["name"]
+    return _pinned(name, given["label"], given["manifest"])
+
+
+def _own_choice() -> Optional[str]:
+    """The project of this process, if the program would not find it."""
+    chosen = _project.chosen()
+    return None if chosen == _project.find()[0] else chosen
 
 
 def _pinned(name: str, label: str, content: str) -> str:
@@ -306,12 +348,13 @@ def _private_copy(content: str, pattern: str) -> str:
     return os.path.join(cache, "fnode", "versions", content + segment(pattern))
 
 
-def _version(name: str, info: Dict[str, Any]) -> Version:
+def _version(named: Dict[str, Any], info: Dict[str, Any]) -> Version:
     same = ("label", "hash", "number", "files", "total_bytes", "is_file", "user", "aliases", "metadata")
     added = datetime.fromtimestamp(info["added_unix_ms"] / 1000, timezone.utc)
-    return Version(name=name, added=added, job=info["job"] or None, **{key: info[key] for key in same})
+    values = {key: info[key] for key in same}
+    return Version(name=named["name"], project=named["project"], added=added, job=info["job"] or None, **values)
 
 
 def _asset(info: Dict[str, Any]) -> Asset:
     same = ("name", "project", "owner", "description", "tags", "aliases")
-    return Asset(latest=_version(info["name"], info["latest"]), **{key: info[key] for key in same})
+    return Asset(latest=_version(info, info["latest"]), **{key: info[key] for key in same})

@@ -202,7 +202,8 @@ class FileHandler(ExplainsMissing):
             latest = {asset.name: asset.latest for asset in assets.list(self.env.project)}
             for stored, newest in latest.items():
                 name = _keys.name_in_key(self.env.project, stored, newest, latest)
-                yield from (_info(kind, name, one) for one in ([newest] if only_latest else assets.versions(stored)))
+                versions = [newest] if only_latest else assets.versions(_keys.full_name(self.env.project, stored))
+                yield from (_info(kind, name, one) for one in versions)
 
 
 def _check_versioning(versioning: bool | None) -> None:
@@ -215,7 +216,7 @@ def _info(kind: str, name: str, version: Version) -> FileInfo:
     return FileInfo(
         name=name,
         key=_keys.key_of(kind, name, version),
-        reference="{}@{}".format(version.name, version.hash),
+        reference="{}@{}".format(_keys.full_name(version.project, version.name), version.hash),
         version=version.number,
         size=version.total_bytes,
         hash=version.hash,

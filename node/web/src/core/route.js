@@ -35,7 +35,19 @@ export const jobHref = (id, values) => href(`/job/${id}`, values);
 export const sweepHref = (id) => href(`/sweep/${id}`);
 export const projectHref = (name, values) => href(`/projects/${encodeURIComponent(name)}`, values);
 /** `kind` is `dataset` or `model`. Without a label, the address shows the newest version. */
-export const assetHref = (kind, name, label) => href(`/${kind}s/${encodeURIComponent(name)}`, { version: label });
+
+/** The text that means a dataset or a model in every project. */
+export function fullName({ project, name }) {
+  if (!project) return name;
+  return name.startsWith('models:/') ? name.replace(':/', () => `:/${project}:`) : `${project}/${name}`;
+}
+
+export function assetHref(asset, label) {
+  const parts = fullName(asset).split('/').map(encodeURIComponent);
+  const name = asset.name.startsWith('models:/') ? parts.join('%2F') : parts.join('/');
+  return href(`/${asset.kind}s/${name}`, { version: label });
+}
+
 export const serviceHref = (name) => href(`/services/${encodeURIComponent(name)}`);
 export const scheduleHref = (name) => href(`/schedules/${encodeURIComponent(name)}`);
 export const pipelineHref = (id) => href(`/pipelines/${encodeURIComponent(id)}`);

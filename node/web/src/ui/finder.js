@@ -31,10 +31,10 @@ async function loadPlaces(signal) {
     ...services.map(({ name }) => ({ name, note: 'Service', open: () => go(serviceHref(name)) })),
     ...schedules.map(({ name }) => ({ name, note: 'Schedule', open: () => go(scheduleHref(name)) })),
     ...workspaces.map(({ name }) => ({ name, note: 'Workspace', open: () => go(workspaceHref(name)) })),
-    ...[...models.assets, ...datasets.assets].map(({ kind, name }) => ({
-      name,
-      note: capitalized(kind),
-      open: () => go(assetHref(kind, name)),
+    ...[...models.assets, ...datasets.assets].map((asset) => ({
+      name: asset.name,
+      note: `${capitalized(asset.kind)} · ${asset.project}`,
+      open: () => go(assetHref(asset)),
     })),
     ...sweeps.map(({ name, id, state, project }) => ({
       name,

@@ -267,10 +267,13 @@ fn add_request(job: &JobDetails, values: &mut JobProperties) {
         let all = before.map_or_else(|| text.to_owned(), |before| format!("{before}, {text}"));
         values.insert(name, all.into());
     };
-    for VersionLink { kind, name, label, hash } in &job.read {
+    for VersionLink { kind, name, project, label, hash } in &job.read {
         let kind = if *kind == AssetKind::Model { "model" } else { "dataset" };
         // Only the labels of our own versions stand for a content.
         let shown = if label.starts_with('v') { label.clone() } else { format!("{label} {hash:.10}") };
+        // The same label of another project is another version.
+        let is_foreign = !project.is_empty() && *project != job.line.project;
+        let shown = if is_foreign { format!("{shown} of {project}") } else { shown };
         add(format!("{kind} {name}"), &shown);
     }
     for word in &job.options {

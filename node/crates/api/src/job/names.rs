@@ -1,5 +1,6 @@
 //! What a name means: `GET /names/{name}`, and the headers with which all routes resolve names.
 
+use proto::destination::ProjectSource;
 use proto::names::WorkKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -18,6 +19,12 @@ pub struct NameContext {
     pub project: String,
     /// Whether the client will change the work in a later request.
     pub change: bool,
+    /// The project in which the client is about to store work. Empty if it stores none.
+    pub destination: String,
+    /// Where the name of `destination` has come from.
+    pub source: ProjectSource,
+    /// The [marks](proto::destination) of the git repository from which that work comes, one in each line.
+    pub repository: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

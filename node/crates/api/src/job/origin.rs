@@ -15,7 +15,7 @@ pub struct OriginQuery {
     pub name: String,
     /// The id of the job from which the file was fetched, or the end of that id. If it wrote the file, it comes first.
     pub job: String,
-    /// The jobs of this project come before those of others.
+    /// Only jobs of this project and of `default` are searched, apart from `job`. Empty: all projects.
     pub project: String,
 }
 
@@ -46,6 +46,9 @@ pub struct OriginChain {
     pub is_searching: bool,
     /// Whether some jobs could not be searched, because no reachable node has the list of their files.
     pub is_incomplete: bool,
+    /// If no writer was found, the other projects in which a job has written this content.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_projects: Vec<String>,
 }
 
 /// A job that wrote a file.

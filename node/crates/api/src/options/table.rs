@@ -132,7 +132,7 @@ macro_rules! options {
 
 options! {
     "Names" {
-        /// Name of the project [default: in a job its project, else from fnode.toml, default_project or the name of DIR]
+        /// Name of the project [default: in a job its project, else from fnode.toml, default_project, the git repository or DIR]
         "project" "NAME" => field!(project, values::project, String::clone),
         /// Name of the job
         "name" "NAME" => field!(name, text, String::clone),

@@ -91,7 +91,7 @@ pub fn is_commit(revision: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HubCopy {
-    /// Name of the dataset or model.
+    /// Full name of the dataset or model, as it was at its first version.
     pub name: String,
     /// Hash of the version.
     pub hash: String,

@@ -2,6 +2,7 @@
 //! below `/datasets` and `/models`.
 //!
 //! A *reference* names one version: `NAME`, `NAME@v3`, `NAME@ALIAS`, `NAME@HASH` or `hf://OWNER/NAME@REVISION`.
+//! `PROJECT/NAME` is a name of that project. A bare name is searched in the caller's project, and then in `default`.
 
 pub mod hub;
 
@@ -29,7 +30,7 @@ pub struct AssetQuery {
     pub user: String,
     /// Only those with this text in their name, description or tags. Empty: all.
     pub search: String,
-    /// Only names that are sorted after this one.
+    /// Only names that are sorted after this one. Equal names are sorted by project, so write `PROJECT/NAME`.
     pub after: String,
     /// Maximum number of results. The default is 200, and the maximum is 1,000.
     pub limit: Option<u32>,
@@ -65,6 +66,24 @@ pub struct AssetInfo {
     /// versions. Otherwise absent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub registry: String,
+}
+
+impl AssetInfo {
+    /// The text that means it in every project.
+    #[must_use]
+    pub fn full_name(&self) -> String {
+        full_name(&self.project, &self.name)
+    }
+}
+
+/// The text that means a listed name in every project. `project` is empty for a model of MLflow that is not registered.
+#[must_use]
+pub fn full_name(project: &str, name: &str) -> String {
+    match name.strip_prefix("models:/") {
+        _ if project.is_empty() => name.to_owned(),
+        Some(registered) => format!("models:/{project}:{registered}"),
+        None => format!("{project}/{name}"),
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -137,6 +156,9 @@ pub struct LineageJob {
 pub struct VersionLink {
     pub kind: AssetKind,
     pub name: String,
+    /// The project that has the name now. Empty if it is not known, or if the caller cannot read it.
+    #[serde(default)]
+    pub project: String,
     pub label: String,
     /// Empty if the version may be in a project that the caller cannot read.
     pub hash: String,
@@ -158,8 +180,7 @@ pub struct AddVersionRequest {
     pub source: String,
     /// The user who adds the version. Only the owner of the node may name another one. Empty: the calling user.
     pub user: String,
-    /// The project of the name. The default is that of the job. If the name belongs to another project, the request is
-    /// refused, unless this is empty and the job's project is open.
+    /// The project of a bare name. The default is the caller's project, or else that of `job`.
     pub project: String,
     pub description: Option<String>,
     pub tags: BTreeSet<String>,
@@ -174,6 +195,8 @@ pub struct AddVersionResponse {
     /// Name of the dataset or model.
     #[serde(default)]
     pub name: String,
+    #[serde(default)]
+    pub project: String,
     pub version: VersionInfo,
     /// False if the latest version already had this content.
     pub is_new: bool,
@@ -187,6 +210,9 @@ pub struct AddVersionResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ChangeAssetRequest {
+    /// Moves the name with all its versions to this project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     pub description: Option<String>,
     pub tags: Option<BTreeSet<String>>,
     /// Aliases that then point to the version.
@@ -248,22 +274,27 @@ impl InputRequest {
     /// Its path in the job's directory.
     #[must_use]
     pub fn place(&self) -> String {
-        let of_hub = hub::HubAddress::parse(&self.reference).ok().map(|address| address.name());
-        let name = match self.reference.strip_prefix("models:/") {
-            Some(registered) => registered.split(['/', '@']).next(),
-            None => of_hub.as_deref().or(self.reference.split('@').next()),
-        };
-        if self.path.is_empty() {
-            proto::version::collection(self.kind.into(), name.unwrap_or_default()).name().to_owned()
-        } else {
-            self.path.clone()
+        if !self.path.is_empty() {
+            return self.path.clone();
         }
+        let (kind, text) = (self.kind.into(), self.reference.as_str());
+        let name = if let Some(registered) = text.strip_prefix("models:/") {
+            let name = registered.rsplit_once(['/', '@']).map_or(registered, |(name, _)| name);
+            name.rsplit(':').next().unwrap_or(name).to_owned()
+        } else if let Ok(address) = hub::HubAddress::parse(text) {
+            address.name()
+        } else if let Ok(reference) = proto::version::Reference::parse(kind, text) {
+            reference.name
+        } else {
+            text.to_owned()
+        };
+        proto::version::usual_path(kind, &name)
     }
 }
 
 impl From<&proto::version::Input> for InputRequest {
     fn from(proto::version::Input { kind, name, label, pattern, path, .. }: &proto::version::Input) -> Self {
-        let path = if *path == proto::version::collection(*kind, name).name() { String::new() } else { path.clone() };
+        let path = if *path == proto::version::usual_path(*kind, name) { String::new() } else { path.clone() };
         Self { kind: (*kind).into(), reference: format!("{name}@{label}"), pattern: pattern.clone(), path }
     }
 }
@@ -288,6 +319,8 @@ pub struct UseResponse {
     /// A read-only directory with the files. Empty until it is ready.
     pub path: String,
     pub name: String,
+    #[serde(default)]
+    pub project: String,
     pub version: VersionInfo,
 }
 
@@ -333,7 +366,14 @@ twins!(AssetKind, proto::version::AssetKind: Dataset Model);
 
 impl From<proto::version::Link> for VersionLink {
     fn from(link: proto::version::Link) -> Self {
-        Self { kind: link.kind.into(), name: link.name, label: link.label, hash: link.manifest.to_string() }
+        let name = proto::version::series::bare_name(&link.name).to_owned();
+        Self {
+            kind: link.kind.into(),
+            name,
+            project: String::new(),
+            label: link.label,
+            hash: link.manifest.to_string(),
+        }
     }
 }
 

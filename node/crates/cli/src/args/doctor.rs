@@ -35,7 +35,7 @@ pub struct DoctorArgs {
 fn job_arguments() -> impl Iterator<Item = Arg> {
     crate::options::arguments(&entrances::SUBMIT).filter_map(|arg| {
         let arg = match OPTIONS.split(' ').find(|name| arg.get_long() == Some(name))? {
-            "project" => arg.help("Project of the jobs [default: from fnode.toml or default_project, else doctor]"),
+            "project" => arg.help("Project of the jobs [default: the project of this directory]"),
             "node" => arg.help("Name or id of a node to check; repeatable [default: all]"),
             "timeout" => arg.help("Maximum duration of a check, with the installation of its packages [default: 15m]"),
             _ => arg,

@@ -459,6 +459,9 @@ pub struct OriginArgs {
     /// A file on this machine
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
+    /// Search the jobs of this project [default: the project of this directory]
+    #[arg(long, value_name = "NAME", value_parser = crate::values::project)]
+    pub(crate) project: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use proto::version::{check_alias, check_name};
+use proto::version::{check_alias, check_full_name};
 use serde_json::{Map, Value};
 
 use crate::values::{self, pattern};
 
 pub(crate) const DATASET_EXAMPLES: &str = "\
-A REFERENCE is NAME (the latest version), NAME@v3, NAME@ALIAS or NAME@HASH.
+A REFERENCE is NAME (the latest version), NAME@v3, NAME@ALIAS or NAME@HASH. A name is searched in the project of
+this directory, and then in the project default. PROJECT/NAME is that of another project.
 
 EXAMPLES:
   fnode dataset add images ./images --description 'Photos of 2026'
@@ -18,7 +19,8 @@ EXAMPLES:
   fnode dataset get images --pattern 'test/*.png' --to samples";
 
 pub(crate) const MODEL_EXAMPLES: &str = "\
-A REFERENCE is NAME (the latest version), NAME@v3, NAME@ALIAS or NAME@HASH. Models of MLflow are
+A REFERENCE is NAME (the latest version), NAME@v3, NAME@ALIAS or NAME@HASH. A name is searched in the project of
+this directory, and then in the project default. PROJECT/NAME is that of another project. Models of MLflow are
 models:/NAME/3, models:/NAME@ALIAS or runs:/RUN/PATH.
 
 EXAMPLES:
@@ -44,6 +46,8 @@ const VERB_EXAMPLES: &[&str] = &[
     "alias NAME champion --remove",
     "edit NAME --description 'March 2026' --tag reviewed",
     "edit NAME@v3 --metadata source=camera",
+    "move NAME vision",
+    "move vision/NAME default",
     "remove NAME@v3",
     "remove NAME --keep 2",
 ];
@@ -106,6 +110,15 @@ pub enum VersionCommand {
         #[command(flatten)]
         notes: Notes,
     },
+    /// Move a name with all its versions to another project. Jobs, schedules and services keep using it
+    Move {
+        /// NAME or PROJECT/NAME
+        #[arg(value_parser = name)]
+        name: String,
+        /// The project whose readers can then read it. All projects search default after their own names
+        #[arg(value_parser = values::project)]
+        project: String,
+    },
     /// Remove versions. fnode gc then frees their space
     Remove {
         /// A version, or a name together with --all or --keep
@@ -121,7 +134,7 @@ pub enum VersionCommand {
 
 #[derive(Debug, Args)]
 pub struct AddArgs {
-    /// Name, such as images. A repository hf://OWNER/NAME can stand alone, and is then called OWNER--NAME
+    /// Name, such as images or vision/images. A repository hf://OWNER/NAME can stand alone, and is then called OWNER--NAME
     #[arg(value_parser = name)]
     pub(crate) name: String,
     /// A file, a directory, an http or https URL, hf://OWNER/NAME[@REVISION], s3://BUCKET/PATH, gs://… or az://… (both
@@ -139,7 +152,7 @@ pub struct AddArgs {
     /// Alias that then points to this version; repeatable
     #[arg(long = "alias", value_name = "ALIAS", value_parser = alias)]
     pub(crate) aliases: Vec<String>,
-    /// Project of the name. A name of another project is refused [default: from the job or fnode.toml, else default]
+    /// Project of the name [default: the project of this directory]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     /// Let all users of an open project read a gated or private repository of the Hub
@@ -181,7 +194,7 @@ fn name(text: &str) -> Result<String, String> {
     if text.starts_with(api::version::hub::SCHEME) {
         return Ok(text.to_owned());
     }
-    check_name(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
+    check_full_name(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
 fn alias(text: &str) -> Result<String, String> {

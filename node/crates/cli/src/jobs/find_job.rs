@@ -7,10 +7,11 @@ use api::error::ErrorCode;
 use api::job::names::WorkInfo;
 use api::job::{JobDetails, JobLine, JobPage};
 use api::people::Identity;
+use proto::destination::ProjectSource;
 
 use crate::client::{Client, query, segment};
 use crate::error::CliError;
-use crate::project::{self, Source};
+use crate::project;
 use crate::submit::directories;
 
 /// Number of remembered submissions that are tried, because some may have been refused.
@@ -42,16 +43,16 @@ pub(crate) async fn own_user(client: &mut Client) -> Result<String, CliError> {
     }
 }
 
-/// The caller's newest job in the project of this directory. A job from a subdirectory has the project of one above it.
+/// The caller's newest job in the project of this directory. Outside of git, that may be a directory above it.
 async fn newest(client: &mut Client) -> Result<String, CliError> {
     let user = own_user(client).await?;
     let here = std::env::current_dir().unwrap_or_default();
     let of_directory = |dir: &Path| {
         Some((dir.file_name()?.to_str()?.to_owned(), format!("--chdir={}", here.strip_prefix(dir).ok()?.display())))
     };
-    let projects: Vec<(String, String)> = match project::find(&here, Source::Job..=Source::Setting)? {
-        Some(project) => vec![(project, String::new())],
-        None => here.ancestors().filter_map(of_directory).collect(),
+    let projects: Vec<(String, String)> = match project::here_with_source()? {
+        (_, ProjectSource::Directory) => here.ancestors().filter_map(of_directory).collect(),
+        (project, _) => vec![(project, String::new())],
     };
     let mut newest: Option<JobLine> = None;
     for (project, start) in &projects {
@@ -103,6 +104,6 @@ pub(crate) fn shortest_name(id: &str, name: &str, project: &str) -> String {
     let short_id = crate::output::screen::short_ids(vec![id.to_owned()]).concat();
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    let is_here = project::here(None, project::ALL_SOURCES).is_ok_and(|here| here.as_deref() == Some(project));
+    let is_here = project::here().is_ok_and(|here| here == project);
     if is_plain && is_here && name.len() < short_id.len() { name.to_owned() } else { short_id }
 }

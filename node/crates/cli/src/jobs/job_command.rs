@@ -27,7 +27,7 @@ pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) ->
         JobCommand::Edit(args) => jobs::edit(client, args, output).await,
         JobCommand::Rerun(args) => rerun::rerun(client, &args, output).await,
         JobCommand::Files(args) => job_files::files(client, &args, output).await,
-        JobCommand::Origin(args) => origin::origin(client, &args.file, output).await,
+        JobCommand::Origin(args) => origin::origin(client, &args.file, args.project, output).await,
         JobCommand::Get(args) => get::get(client, &args, output).await,
         JobCommand::Archive(args) => {
             jobs::mark(client, &args, |on| MarkRequest { archived: Some(on), ..MarkRequest::default() }, output).await

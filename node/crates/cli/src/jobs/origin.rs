@@ -15,17 +15,28 @@ use crate::versions::show::{code_text, links_text};
 
 const MAYBE_COPIED: &str = " (it was submitted with this content, and may have only copied or touched it)";
 
-pub(super) async fn origin(mut client: Client, file: &Path, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn origin(
+    mut client: Client,
+    file: &Path,
+    project: Option<String>,
+    output: Printer,
+) -> Result<Exit, CliError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let project = crate::project::here(None, crate::project::ALL_SOURCES)?.unwrap_or_default();
+    let project = project.map_or_else(crate::project::here, Ok)?;
     let job = super::merge::fetched_from(file).unwrap_or_default();
-    let route = format!("/origins/{}{}", hash(file)?, query(&[("name", name), ("job", job), ("project", project)]));
+    let route =
+        format!("/origins/{}{}", hash(file)?, query(&[("name", name), ("job", job), ("project", project.clone())]));
     let mut chain: OriginChain = client.get(&route).await?;
     if chain.is_searching {
         say("fnode: the node reads which files the jobs have written; that is needed only once");
     }
     while chain.is_searching {
         chain = client.get(&route).await?;
+    }
+    if !chain.other_projects.is_empty() {
+        let message = format!("no job of project {project} has written the content of {}", file.display());
+        let hint = format!("search with --project {}", chain.other_projects.join(" or --project "));
+        return Err(CliError::Refused(ErrorBody::not_found(message, hint)));
     }
     if chain.writers.is_empty() {
         let hint = match chain.is_incomplete {

@@ -153,9 +153,9 @@ fn names(content: &Map, choices: &Choices<'_>, path: &Path, dir: &Path) -> Resul
         (None, Some(entry)) => values::project(&text(entry)?).map_err(|why| Mistake::new(entry, &why)),
         (None, None) => Ok(default.unwrap_or_default().to_string_lossy().into_owned()),
     };
-    let default = crate::project::find(dir, crate::project::ALL_SOURCES);
-    let default = default.map_err(|error| Mistake::anywhere(&error.to_string()))?;
-    let project = pick(choices.project, "project", default.as_deref().map(std::ffi::OsStr::new))?;
+    let given = Some(pick(choices.project, "project", None)?).filter(|given| !given.is_empty());
+    let project = crate::project::for_work(given.as_deref(), dir);
+    let project = project.map_err(|error| Mistake::anywhere(&error.to_string()))?;
     Ok((pick(choices.name, "name", path.file_stem())?, project))
 }
 

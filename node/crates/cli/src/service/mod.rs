@@ -20,7 +20,7 @@ use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::page;
 use crate::jobs::follow;
-use crate::project::{self, ALL_SOURCES, Source};
+use crate::project;
 use api::Done;
 use api::error::ErrorCode;
 use api::service::{
@@ -122,12 +122,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
     } else {
         let dir = options.dir.as_deref();
         dir.filter(|dir| is_package && !requests::is_model(dir)).map(requests::check_package).transpose()?;
-        let project = match (options.replica.value("project"), dir) {
-            (None, Some(dir)) => project::find(dir, ALL_SOURCES)?,
-            // Without a name, the node takes the project of the job or of the model.
-            (given, _) => project::here(given, Source::Job..=Source::File)?,
-        };
-        let project = project.unwrap_or_default();
+        let project = project::for_work(options.replica.value("project"), dir.unwrap_or(std::path::Path::new(".")))?;
         let request = StartServiceRequest {
             name: args.name.clone(),
             revision: requests::first(&mut client, options, &project, output.is_json()).await?,

@@ -292,15 +292,9 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
 
 /// The project from `--project`, or else that of the directory.
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
-    if let Some(given) = args.options.value("project") {
-        return Ok(given.to_owned());
-    }
-    args.files().map(check_directory).transpose()?;
-    let dir = args.files().unwrap_or(Path::new("."));
-    crate::project::find(dir, crate::project::ALL_SOURCES)?.ok_or_else(|| {
-        let what = format!("the name of {} cannot be used for a project", dir.display());
-        CliError::usage(what, "choose a name with --project NAME")
-    })
+    let given = args.options.value("project");
+    args.files().filter(|_| given.is_none()).map(check_directory).transpose()?;
+    crate::project::for_work(given, args.files().unwrap_or(Path::new(".")))
 }
 
 /// Checks the directory first, because everything else depends on it.

@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::jobs::find_job::find_job;
 use crate::named_user;
 use crate::output::{Printer, fields};
-use crate::project::{self, Source};
+use crate::project;
 use crate::submit::bundle;
 use crate::submit::bundle::bar;
 use api::blob::BundleResponse;
@@ -23,7 +23,7 @@ use api::error::ErrorCode;
 use api::node::NodeInfo;
 use api::version::hub::{HubAddress, SCHEME};
 use api::version::{
-    AddVersionRequest, AddVersionResponse, CopyResponse, ImportRequest, ImportResponse, is_mlflow_reference,
+    AddVersionRequest, AddVersionResponse, CopyResponse, ImportRequest, ImportResponse, full_name, is_mlflow_reference,
 };
 use blobs::{PackError, PackProgress, survey_data};
 
@@ -39,13 +39,13 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     let source = if is_unnamed { Some(name.clone()) } else { source };
     let (source, pattern, is_quiet) = (source.unwrap_or_default(), pattern.unwrap_or_default(), output.is_json());
     let of_name = route(kind, &name);
-    // The node gives the files of a job to the project of that job, which may be closed.
-    let is_of_job = from_job.is_some() || !calling_job().is_empty() || is_mlflow_reference(&source);
-    let project = if is_of_job { project } else { project::here(project.as_deref(), Source::File..=Source::File)? };
+    let in_name = name.split_once('/').filter(|_| !is_unnamed).map(|(project, _)| project);
+    let is_project_given = project.is_some() || in_name.is_some();
+    let project = project::for_work(project.as_deref().or(in_name), Path::new("."))?;
     let mut request = AddVersionRequest {
         job: calling_job(),
         user: named_user(),
-        project: project.unwrap_or_default(),
+        project,
         description: notes.description,
         tags: notes.tags.into_iter().collect(),
         aliases: aliases.into_iter().collect(),
@@ -58,10 +58,9 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     } else if source.starts_with(SCHEME) {
         let address = HubAddress::parse(&source).map_err(CliError::Wrong)?;
         let address = if pattern.is_empty() { address } else { HubAddress { pattern, ..address } };
-        let to =
-            hub::Destination { name: (!is_unnamed).then_some(name), request, is_shared: share, ..Default::default() };
+        let to = hub::Destination { name: (!is_unnamed).then_some(name), request, is_shared: share, is_project_given };
         let added = hub::add(client, kind, &address, to).await?;
-        return print(kind, &added.name, &added, output);
+        return print(kind, &added, output);
     } else if is_mlflow_reference(&source) {
         request.source = source;
     } else if source.contains("://") {
@@ -85,7 +84,7 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     }
     let added = register(client, &of_name, &request).await?;
     downloaded.into_iter().for_each(Staging::remove);
-    print(kind, &name, &second_copy(client, kind, &name, added, is_quiet).await?, output)
+    print(kind, &second_copy(client, kind, added, is_quiet).await?, output)
 }
 
 /// Adds a version. It waits until the node has fetched and checked all files.
@@ -105,10 +104,10 @@ pub(super) async fn register(
 pub(super) async fn second_copy(
     client: &mut Client,
     kind: AssetKind,
-    name: &str,
     mut added: AddVersionResponse,
     is_quiet: bool,
 ) -> Result<AddVersionResponse, CliError> {
+    let name = full_name(&added.project, &added.name);
     let (bar, of_version) = (bar("second copy", is_quiet), route(kind, &format!("{name}@{}", added.version.hash)));
     while added.is_copying {
         let copy: CopyResponse = client.post(&format!("{of_version}/copies"), &()).await?;
@@ -117,8 +116,9 @@ pub(super) async fn second_copy(
     Ok(added)
 }
 
-fn print(kind: AssetKind, name: &str, added: &AddVersionResponse, output: Printer) -> Result<(), CliError> {
+fn print(kind: AssetKind, added: &AddVersionResponse, output: Printer) -> Result<(), CliError> {
     output.print(added, |added| {
+        let name = show::name_here(&added.project, &added.name);
         let note = if added.is_new { "" } else { " (it already has this content)" };
         let alone = if added.held_by.len() == 1 { " (no other node has confirmed a copy yet)" } else { "" };
         fields(&[

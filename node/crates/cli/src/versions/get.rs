@@ -22,7 +22,7 @@ use crate::output::place::{Failures, check_free, create, file_error, make_direct
 use crate::output::time::counted;
 use crate::output::{Printer, clean};
 use crate::submit::bundle::bar;
-use api::version::{UseRequest, UseResponse, VersionInfo};
+use api::version::{UseRequest, UseResponse, VersionInfo, full_name};
 
 /// The output of the command.
 #[derive(Serialize)]
@@ -64,7 +64,7 @@ pub(super) async fn fetch(
         if advance(&fetching, response.progress) {
             break (response, dest);
         }
-        reference = exact(&reference, &response.name, &response.version);
+        reference = exact(&reference, &full_name(&response.project, &response.name), &response.version);
     };
     let files = manifest(client, &version.hash, &request.pattern).await?;
     let unwritable = |source| file_error(&dest, source);

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use hyper::Method;
+use proto::ByteSize;
 use proto::version::{AssetKind, Pattern};
-use proto::{ByteSize, ContentId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ use crate::output::say;
 use api::error::{ErrorBody, ErrorCode};
 use api::people::ProjectMembers;
 use api::version::hub::{HubAddress, HubCopies, HubCopy, is_commit};
-use api::version::{AddVersionRequest, AddVersionResponse, AssetDetails};
+use api::version::{AddVersionRequest, AddVersionResponse, AssetDetails, full_name};
 
 /// A file of a commit.
 #[derive(Serialize, Deserialize)]
@@ -41,8 +41,8 @@ pub(super) struct Destination {
     pub(super) request: AddVersionRequest,
     /// Whether the user has decided that an open project may have a gated or private repository.
     pub(super) is_shared: bool,
-    /// The project for a user who cannot write to the default one.
-    pub(super) other_project: String,
+    /// Whether the user has named the project. Otherwise a copy in another one will do.
+    pub(super) is_project_given: bool,
 }
 
 /// The work on one address.
@@ -65,8 +65,8 @@ pub(super) async fn provide(
     address: &HubAddress,
     project: &str,
 ) -> Result<HubCopy, CliError> {
-    let request = AddVersionRequest { user: named_user(), ..AddVersionRequest::default() };
-    let to = Destination { request, other_project: project.to_owned(), ..Destination::default() };
+    let request = AddVersionRequest { user: named_user(), project: project.to_owned(), ..AddVersionRequest::default() };
+    let to = Destination { request, ..Destination::default() };
     let import = Import::begin(client, kind, address).await?;
     let needs_decision = import.wanted.is_restricted && import.pinned().choose(&import.copies).is_none();
     if let Some(old) = address.choose(&import.copies).filter(|_| needs_decision) {
@@ -94,15 +94,22 @@ pub(super) async fn add(
     to: Destination,
 ) -> Result<AddVersionResponse, CliError> {
     let AddVersionRequest { user, job, project, .. } = to.request.clone();
-    let takes_any =
-        to.name.is_none() && !to.is_shared && to.request == AddVersionRequest { user, job, ..Default::default() };
+    let plain = AddVersionRequest { user, job, project: project.clone(), ..Default::default() };
+    let takes_any = to.name.is_none() && !to.is_shared && !to.is_project_given && to.request == plain;
     let (copy, added) = Import::begin(client, kind, address).await?.finish(to, takes_any).await?;
     provide_base(client, &copy, &project).await;
     if let Some(added) = added {
         return Ok(added);
     }
-    let AssetDetails { version, held_by, .. } = client.get(&route(kind, &copy.reference())).await?;
-    Ok(AddVersionResponse { name: copy.name, version, held_by, is_new: false, is_copying: false })
+    let AssetDetails { asset, version, held_by, .. } = client.get(&route(kind, &copy.reference())).await?;
+    Ok(AddVersionResponse {
+        name: asset.name,
+        project: asset.project,
+        version,
+        held_by,
+        is_new: false,
+        is_copying: false,
+    })
 }
 
 impl<'a> Import<'a> {
@@ -162,10 +169,10 @@ impl<'a> Import<'a> {
             None => self.download(&files, &staging).await?,
         };
         let added = self.register(to, bundle).await?;
-        let copy = self.record(added.name.clone(), added.version.hash.clone()).await?;
+        let copy = self.record(full_name(&added.project, &added.name), added.version.hash.clone()).await?;
         staging.remove();
         drop(turn);
-        let added = add::second_copy(self.client, self.kind, &copy.name, added, false).await?;
+        let added = add::second_copy(self.client, self.kind, added, false).await?;
         Ok((copy, Some(added)))
     }
 
@@ -275,31 +282,9 @@ impl<'a> Import<'a> {
     }
 
     async fn register(&mut self, to: Destination, bundle: String) -> Result<AddVersionResponse, CliError> {
-        let mut request = AddVersionRequest { bundle, source: self.pinned().to_string(), ..to.request };
-        let (usual, given) = (self.pinned().name(), request.project.clone());
-        // The usual name may belong to another user or project.
-        let apart = |project: &str| {
-            let suffix = ContentId::of(format!("{} {project}", request.source).as_bytes()).to_string();
-            (format!("{usual}--{suffix:.8}"), project.to_owned())
-        };
-        let project = if given.is_empty() { "default" } else { &given };
-        let mut places = match to.name {
-            Some(name) => vec![(name, given.clone())],
-            None if given.is_empty() => {
-                vec![apart(&to.other_project), apart(project), (usual.clone(), project.to_owned())]
-            }
-            None => vec![apart(project), (usual.clone(), given.clone())],
-        };
-        loop {
-            let name;
-            (name, request.project) = places.pop().unwrap_or_default();
-            let is_taken =
-                |error: &CliError| error.has_code(ErrorCode::Forbidden) || error.has_code(ErrorCode::Conflict);
-            match add::register(self.client, &route(self.kind, &name), &request).await {
-                Err(error) if is_taken(&error) && !places.is_empty() => {}
-                added => return added,
-            }
-        }
+        let request = AddVersionRequest { bundle, source: self.pinned().to_string(), ..to.request };
+        let name = to.name.unwrap_or_else(|| self.pinned().name());
+        add::register(self.client, &route(self.kind, &name), &request).await
     }
 
     /// Runs a function of `hub_client.py`.

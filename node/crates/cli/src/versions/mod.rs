@@ -37,7 +37,7 @@ pub(crate) async fn run(
         VersionCommand::Show { reference, files, pattern } => {
             let details: AssetDetails = client.get(&route(kind, &reference)).await?;
             if files || pattern.is_some() {
-                let exact = exact(&reference, &details.asset.name, &details.version);
+                let exact = exact(&reference, &details.asset.full_name(), &details.version);
                 let files = list_files(&mut client, &route(kind, &exact), pattern.unwrap_or_default()).await?;
                 output.print(&files, show::files_text)?;
             } else {
@@ -63,6 +63,11 @@ pub(crate) async fn run(
             let asset: AssetInfo = client.json(Method::PATCH, &route(kind, &reference), Some(&request)).await?;
             output.print(&asset, |asset| format!("changed {}", asset.name))?;
         }
+        VersionCommand::Move { name, project } => {
+            let request = ChangeAssetRequest { project: Some(project), ..ChangeAssetRequest::default() };
+            let asset: AssetInfo = client.json(Method::PATCH, &route(kind, &name), Some(&request)).await?;
+            output.print(&asset, |asset| format!("the {kind} is now {}", asset.full_name()))?;
+        }
         VersionCommand::Remove { reference, all, keep } => {
             if !all && keep.is_none() && Reference::parse(kind, &reference).is_ok_and(|parsed| parsed.is_name) {
                 let remedy = format!("write {reference}@VERSION, or use --keep N or --all");
@@ -80,7 +85,7 @@ fn route(kind: AssetKind, reference: &str) -> String {
     format!("/{}/{}", kind.plural(), segment(reference))
 }
 
-/// A reference whose meaning cannot change between two requests.
+/// A reference whose meaning cannot change between two requests. `name` is a full name.
 fn exact(reference: &str, name: &str, version: &VersionInfo) -> String {
     match &version.label {
         label if label.starts_with("mlflow-") => format!("{name}@{label}"),
@@ -113,7 +118,7 @@ async fn list(
 ) -> Result<Assets, CliError> {
     let mut all = Assets::default();
     loop {
-        let after = all.assets.last().map(|last| last.name.clone()).unwrap_or_default();
+        let after = all.assets.last().map(|last| format!("{}/{}", last.project, last.name)).unwrap_or_default();
         let query =
             of.query(client, &[("search", search.clone()), ("after", after), ("limit", "1000".to_owned())]).await?;
         let page: Assets = client.get(&format!("/{}{query}", kind.plural())).await?;

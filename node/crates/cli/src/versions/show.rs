@@ -10,11 +10,11 @@ use serde_json::Value;
 use crate::jobs::changes::MetricColumns;
 use crate::output::time::{ago, counted, date, now_unix_ms};
 use crate::output::{fields, table};
-use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo, VersionLink};
+use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo, VersionLink, full_name};
 
 /// Number of versions and of jobs in the text. `--json` has more.
 pub(super) const SHOWN: usize = 20;
-/// A list with several projects has them after the owner.
+/// A list with other projects has them after the owner.
 const PROJECT_COLUMN: usize = 5;
 /// The table of versions has the main metrics of their jobs after the user.
 const METRICS_COLUMN: usize = 5;
@@ -40,8 +40,15 @@ pub(super) fn size_text(version: &VersionInfo) -> String {
     }
 }
 
+/// A name as a user in this directory writes it.
+pub(super) fn name_here(project: &str, name: &str) -> String {
+    if crate::project::here().is_ok_and(|here| here == project) { name.to_owned() } else { full_name(project, name) }
+}
+
 pub(crate) fn links_text(links: &[VersionLink]) -> String {
-    let text = |link: &VersionLink| format!("{} {}@{}", AssetKind::from(link.kind), link.name, link.label);
+    let text = |link: &VersionLink| {
+        format!("{} {}@{}", AssetKind::from(link.kind), name_here(&link.project, &link.name), link.label)
+    };
     links.iter().map(text).collect::<Vec<_>>().join("\n")
 }
 
@@ -49,7 +56,8 @@ pub(super) fn list_text(kind: AssetKind, assets: &[AssetInfo]) -> String {
     if assets.is_empty() {
         return format!("no {}; add one with: fnode {kind} add NAME PATH", kind.plural());
     }
-    let has_projects = assets.iter().any(|asset| asset.project != assets[0].project);
+    let here = crate::project::here().unwrap_or_default();
+    let has_projects = assets.iter().any(|asset| asset.project != here);
     let row = |asset: &AssetInfo| {
         let aliases: Vec<String> = asset.aliases.iter().map(|(alias, label)| format!("{alias}={label}")).collect();
         let mut row = cells([

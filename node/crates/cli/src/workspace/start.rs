@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::named_user;
 use crate::output::{Printer, say};
-use crate::project::{self, ALL_SOURCES, Source};
+use crate::project;
 use crate::submit::changes;
 use crate::submit::prepare::{WorkKind, prepare};
 
@@ -98,12 +98,8 @@ fn name_missing_repository(dir: &Path, files: &proto::Manifest) {
 }
 
 fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {
-    let project = match &args.dir {
-        Some(dir) => project::find(dir, ALL_SOURCES)?,
-        None => project::here(None, Source::Job..=Source::Setting)?,
-    };
-    let mut job =
-        SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
+    let project = project::for_work(args.options.value("project"), args.dir.as_deref().unwrap_or(Path::new(".")))?;
+    let mut job = SubmitRequest { project, ..SubmitRequest::default() };
     if args.dir.is_some() {
         // The node's packages stay visible, because JupyterLab is usually one of them.
         job.set_rule(EnvironmentRuleOption::Lenient);

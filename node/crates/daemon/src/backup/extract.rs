@@ -10,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use proto::history::record::{GroupRecord, JobRecord, Record, RecordKey};
 use proto::model::blob::{FileKind, os_path};
 use proto::sweep::{ROUNDS_MAX, round_group};
+use proto::version::series::{self, Series};
 use proto::version::{AssetKind, History, Reference, VersionError, assets, collection};
 use proto::{ContentId, DocumentQuery, Documents, GroupId, JobId, Manifest, ManifestFile, Member};
 
@@ -77,10 +78,14 @@ impl OpenBackup<'_> {
     /// [`NodeError`]. The same holds for the methods below.
     pub fn find_version(&self, kind: AssetKind, text: &str) -> Result<BackupItem, NodeError> {
         let (Reference { name, selector, .. }, what) = (Reference::parse(kind, text)?, format!("{kind} {text:?}"));
-        let history = self.history(kind, &name)?;
-        if history.versions().is_empty() {
-            return Err(self.unknown(&what, self.names(kind)?));
-        }
+        let history = match <[_; 1]>::try_from(self.series(kind, &name)?) {
+            Ok([only]) => self.history(kind, &only.key)?,
+            Err(several) if several.is_empty() => return Err(self.unknown(&what, self.names(kind)?)),
+            Err(several) => {
+                let names = several.iter().map(|series| series.full_name().to_string());
+                return Err(self.unknown(&format!("single {what}"), names));
+            }
+        };
         let labels = history.versions().iter().rev().map(|it| format!("{name}@{}", it.label));
         let version = history.resolve(&selector).map_err(|error| match error {
             VersionError::Missing(_) => self.unknown(&what, labels),
@@ -90,12 +95,24 @@ impl OpenBackup<'_> {
         Ok(BackupItem { label: format!("{kind} {name}@{}", version.label), paths, made: BTreeMap::new() })
     }
 
-    /// The names that have versions.
+    /// The series with versions that a name can mean. A restore happens in no project, so a bare name may be in any.
+    pub fn series(&self, kind: AssetKind, name: &str) -> Result<Vec<Series>, NodeError> {
+        let mut found = Vec::new();
+        for series in series::named(self, kind, series::bare_name(name))? {
+            let is_meant = !name.contains('/') || series.full_name().to_string() == name;
+            if is_meant && !self.history(kind, &series.key)?.versions().is_empty() {
+                found.push(series);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The full names that have versions.
     pub fn names(&self, kind: AssetKind) -> Result<Vec<String>, NodeError> {
         let mut names = Vec::new();
-        for name in assets(kind).names(self)? {
-            if !self.history(kind, &name)?.versions().is_empty() {
-                names.push(name);
+        for (key, asset) in assets(kind).all(self)? {
+            if !self.history(kind, &key)?.versions().is_empty() {
+                names.push(Series { key, asset }.full_name().to_string());
             }
         }
         Ok(names)

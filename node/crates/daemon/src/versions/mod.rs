@@ -16,9 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use proto::ContentId;
-use proto::version::{
-    Asset, AssetKind, History, Input, Reference, Selector, Version, VersionError, assets, collection,
-};
+use proto::version::{Asset, AssetKind, History, Reference, Selector, Version, VersionError, assets, collection};
 
 use crate::context::Context;
 use crate::error::NodeError;
@@ -54,7 +52,7 @@ impl Versions {
         }
     }
 
-    /// All names, sorted. This includes those whose versions were all removed.
+    /// All series by their keys, sorted. This includes those whose versions were all removed.
     ///
     /// # Errors
     /// [`NodeError::Store`]. The same holds for the methods below.
@@ -69,23 +67,13 @@ impl Versions {
     pub fn history(&self, kind: AssetKind, name: &str) -> Result<History, NodeError> {
         History::read(collection(kind, name).all(&self.context.store)?).with_copies(|job| self.context.job(job))
     }
-
-    /// The version that a reference names now.
-    pub fn resolve(&self, kind: AssetKind, reference: &str) -> Result<Input, NodeError> {
-        let reference = Reference::parse(kind, reference)?;
-        let history = self.history(kind, &reference.name)?;
-        Ok(Input::new(kind, &reference.name, select(kind, &reference, &history)?))
-    }
-
-    /// Like [`Self::history`], with the version that `reference` names.
-    pub fn find(&self, kind: AssetKind, reference: &Reference) -> Result<(History, Version), NodeError> {
-        let history = self.history(kind, &reference.name)?;
-        let version = select(kind, reference, &history)?.clone();
-        Ok((history, version))
-    }
 }
 
-fn select<'a>(kind: AssetKind, reference: &Reference, history: &'a History) -> Result<&'a Version, NodeError> {
+/// The version that a reference names in the history of its name.
+///
+/// # Errors
+/// [`NodeError::Unknown`].
+pub fn select<'a>(kind: AssetKind, reference: &Reference, history: &'a History) -> Result<&'a Version, NodeError> {
     let Reference { name, selector, .. } = reference;
     history.resolve(selector).map_err(|error| match (error, selector) {
         _ if history.versions().is_empty() => {

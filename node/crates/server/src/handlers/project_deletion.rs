@@ -26,6 +26,8 @@ pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path
     let node = &shared.api.node;
     node.replication().catch_up().await?;
     let summary = super::projects::find(node, &name).await?;
+    let (handle, project) = (node.clone(), name.clone());
+    blocking(move || versions::users::check_unused_elsewhere(&handle, &project)).await?;
     // These come first, because they would start further jobs.
     for (schedule, _) in SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
         let _ = schedules::control::remove(shared.api.node.clone(), Path(schedule)).await?;
@@ -39,6 +41,7 @@ pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path
     for (webhook, _) in WEBHOOKS.list(node)?.into_iter().filter(|(_, it)| it.project == name) {
         let _ = WEBHOOKS.remove(node, &webhook).await?;
     }
+    super::journals::remove_of_project(node, &name).await?;
     let cached = CachePurgeRequest { project: name.clone(), ..CachePurgeRequest::default() };
     let _ = super::cache::purge_many(shared.api.node.clone(), ValidJson(cached)).await?;
     let handle = node.clone();
@@ -55,6 +58,8 @@ fn deletion(node: &NodeHandle, ProjectSummary { name, record, .. }: &ProjectSumm
     events.extend(pipelines::removal_of_project(node, name)?);
     events.extend(versions::change::removal_of_project(node, name)?);
     events.extend(mlflow::removal_of_project(node, name)?);
+    events.extend(proto::destination::known_marks(name).clear(node)?);
+    events.extend(crate::images::removal_of_project(node, name)?);
     events.extend(record.notes.keys().map(|&stamp| note_removal(name, stamp)));
     let undescribed = Event::ProjectDescribed { project: name.clone(), description: String::new() };
     events.extend(record.description.as_ref().map(|_| undescribed));

@@ -13,7 +13,7 @@ use daemon::NodeHandle;
 use daemon::cleanup::estimate::estimate;
 use proto::history::event::Event;
 use proto::history::record::Marks;
-use proto::version::{AssetKind, Reference};
+use proto::version::AssetKind;
 use proto::{JobId, Member, NodeId};
 use tokio::time::Instant;
 
@@ -23,7 +23,6 @@ use crate::auth::rights::{self, Level};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, node_id, view};
-use crate::mlflow::catalog;
 use crate::routes::Right::{Admin, Owner, Reader};
 use crate::routes::Route;
 
@@ -58,18 +57,6 @@ async fn report(node: NodeHandle, ValidQuery(query): ValidQuery<StorageQuery>) -
 
 async fn deletion(node: NodeHandle, ValidQuery(mut query): ValidQuery<DeletionQuery>) -> ApiResult<DeletionEstimate> {
     let (node, mut projects) = (&node, Vec::from_iter(Some(query.project.clone()).filter(|it| !it.is_empty())));
-    let is_meant =
-        |name: &str| name == query.model.trim_start_matches("models:/").split(['@', '/']).next().unwrap_or_default();
-    if !query.model.is_empty()
-        && node.versions().resolve(AssetKind::Model, &query.model).is_err()
-        && !catalog::models(node, is_meant, true)?.is_empty()
-    {
-        return Err(ErrorBody::bad_input(
-            "the files of a model of MLflow belong to its job",
-            "ask about that job; fnode model show names it",
-        )
-        .into());
-    }
     if !query.job.is_empty() {
         let (id, handle) = (job_id(node, &query.job).await?, node.clone());
         projects.extend(job_records(node, id).await?.0.submitted.map(|it| it.spec.project.clone()));
@@ -78,10 +65,9 @@ async fn deletion(node: NodeHandle, ValidQuery(mut query): ValidQuery<DeletionQu
     }
     for (kind, text) in [(AssetKind::Dataset, &mut query.dataset), (AssetKind::Model, &mut query.model)] {
         if !text.is_empty() {
-            let reference = Reference::parse(kind, text).map_err(daemon::NodeError::from)?;
-            let (label, name) = (node.versions().find(kind, &reference)?.1.label, reference.name);
-            projects.extend(node.versions().asset(kind, &name)?.map(|asset| asset.project));
-            *text = if *text == name { name } else { format!("{name}@{label}") };
+            let (project, stored) = crate::versions::to_delete(node, kind, text).await?;
+            projects.push(project);
+            *text = stored;
         }
     }
     projects.iter().try_for_each(|project| rights::require(project, Level::Read))?;

@@ -337,6 +337,9 @@ impl Responder {
         (visit.action, visit.is_change) = (found.action(), found.is_change());
         rights.note_target(found.target());
         rights::with_rights(rights.clone(), self.access.check(caller, rights, &found, &mut head.uri)).await?;
+        if head.method != axum::http::Method::GET {
+            crate::scope::check_repository(&self.shared.api.node, rights).await?;
+        }
         Ok(Some(found))
     }
 

@@ -28,6 +28,7 @@ pub(super) async fn answer(
     ValidJson(request): ValidJson<PreparationRequest>,
 ) -> ApiResult<PreparationResponse> {
     let PreparationRequest { job, is_sweep, variables, fetched } = request;
+    crate::auth::rights::private::require_bundle(&node, &job.bundle, &job.user).await?;
     let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
     let mut fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
     let is_many = is_sweep || !job.array.is_empty();
@@ -84,7 +85,7 @@ async fn contents(node: &NodeHandle, input: &JobInput) -> Result<BTreeMap<String
         return Ok(files.into_iter().map(|file| (file.path, file.content)).collect());
     };
     let request = api::version::InputRequest { kind: kind.into(), reference, ..Default::default() };
-    let version = crate::versions::resolve_input(node, &request).await?.input.manifest;
+    let version = crate::versions::resolve_input(node, &crate::scope::own_project(), &request).await?.input.manifest;
     let mut contents = BTreeMap::new();
     for file in node.replication().fetch_manifest(version).await?.files {
         if let FileKind::File { content, .. } = file.kind {

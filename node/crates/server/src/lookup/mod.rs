@@ -2,7 +2,7 @@
 //! can read its project.
 
 pub mod files;
-mod names;
+pub(crate) mod names;
 pub(crate) mod parts;
 
 use std::time::{Duration, Instant};

@@ -58,6 +58,9 @@ pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) ->
             let message = format!("nothing of yours has the name {text:?}, and it has several meanings");
             return Err(search.ambiguous(&message, &all, "to change the work of a colleague, use its id"));
         }
+        if !context.destination.is_empty() && work.user != context.user {
+            return Err(of_colleague(text, &work.user, work.id));
+        }
         caller.noted().names.insert(search.note(&work, &all, &context.user));
     }
     match work.kind {
@@ -65,6 +68,12 @@ pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) ->
         WorkKind::Schedule if query.run => blocking(move || search.newest_run()).await,
         _ => Ok(work),
     }
+}
+
+/// New work builds on that of a colleague only by its id. The user may have thought that the name was their own.
+pub(crate) fn of_colleague(name: &str, user: &str, id: JobId) -> ApiError {
+    let message = format!("nothing of yours has the name {name:?}");
+    ErrorBody::new(ErrorCode::Ambiguous, message, format!("to build on the work of {user}, use its id {id}")).into()
 }
 
 pub(crate) fn missing(text: &str, kind: Option<WorkKind>) -> ApiError {
@@ -148,6 +157,10 @@ impl Search {
 
     /// At most one. Work that the caller cannot read is left out, or an outsider could find its id digit by digit.
     fn by_id(&self, start: &str) -> Result<Vec<NamedWork>, ApiError> {
+        // With empty variables, `$A-$B` would be the beginning of every id.
+        if start.trim_matches('-').is_empty() {
+            return Ok(Vec::new());
+        }
         let (visible, is_known) =
             (rights::visible(), start.chars().filter(char::is_ascii_hexdigit).count() >= KNOWN_DIGITS);
         let fits = |work: &NamedWork| self.wants(work.kind) && (is_known || visible.allows(&work.project));

@@ -5,7 +5,7 @@ use api::version::{AssetInfo, AssetKind, VersionInfo};
 use daemon::NodeHandle;
 
 use super::error::Error;
-use super::registry::{self, Model, PROMPT_TAG};
+use super::registry::{Model, PROMPT_TAG};
 use super::versions::{self, Versions};
 use crate::error::ApiError;
 
@@ -28,14 +28,13 @@ fn internal(Error(_, why): Error) -> ApiError {
     ErrorBody::new(ErrorCode::Internal, format!("cannot read the registry of MLflow: {why}"), "").into()
 }
 
-/// The models with the wanted names, without prompts. With `only_readable`, those that the caller can read. Blocks.
+/// Those of `all` that have versions, without prompts. With `only_readable`, those that the caller can read. Blocks.
 pub(crate) fn models(
     node: &NodeHandle,
-    is_wanted: impl Fn(&str) -> bool,
+    mut all: Vec<Model>,
     only_readable: bool,
 ) -> Result<Vec<RegisteredModel>, ApiError> {
-    let mut all = registry::all(node)?;
-    all.retain(|model| is_wanted(&model.name) && model.tags.get(PROMPT_TAG).is_none_or(|value| value != "true"));
+    all.retain(|model| model.tags.get(PROMPT_TAG).is_none_or(|value| value != "true"));
     if only_readable {
         all = versions::readable(node, all).map_err(internal)?;
     }
@@ -46,10 +45,11 @@ fn describe(node: &NodeHandle, model: Model) -> Result<Option<RegisteredModel>, 
     let (versions, project) = Versions::read(node, model.clone())?.infos(node)?;
     let Some(latest) = versions.first().cloned() else { return Ok(None) };
     let aliases = versions.iter().flat_map(|it| it.aliases.iter().map(|alias| (alias.clone(), it.label.clone())));
+    let project = project.filter(|_| model.project.is_empty()).unwrap_or_else(|| model.full_name().project);
     let asset = AssetInfo {
         kind: AssetKind::Model,
         name: model.name,
-        project: project.unwrap_or_default(),
+        project,
         owner: model.user,
         description: model.description,
         tags: model.tags.iter().map(|(key, value)| format!("{key}={value}")).collect(),
@@ -63,6 +63,6 @@ fn describe(node: &NodeHandle, model: Model) -> Result<Option<RegisteredModel>, 
 }
 
 /// The number of the version that a number, a stage or an alias names. Blocks.
-pub(crate) fn number(node: &NodeHandle, name: &str, which: &str) -> Option<u64> {
-    versions::location(node, name, which).ok().map(|(number, _)| number)
+pub(crate) fn number(node: &NodeHandle, model: Model, which: &str) -> Option<u64> {
+    versions::location(node, model, which).ok().map(|(number, _)| number)
 }

@@ -1,4 +1,5 @@
-//! Experiments. Every project is one. A document exists only if a client has created or changed the experiment.
+//! Experiments. Every project is one, and its jobs can create further ones in it. A document exists only if a client has
+//! created or changed the experiment.
 
 use daemon::{NodeError, NodeHandle};
 use proto::Collection;
@@ -17,6 +18,9 @@ pub struct Experiment {
     pub id: String,
     /// Unlike the name, this never changes.
     pub project: String,
+    /// `PROJECT/NAME` with its first name, unless it is the project itself.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub part: String,
     pub name: String,
     /// Empty if the project existed first.
     pub user: String,
@@ -34,8 +38,14 @@ impl Experiment {
         Self { id: id_of_project(project), project: project.to_owned(), name: name.to_owned(), ..Self::default() }
     }
 
-    pub fn of_project(node: &NodeHandle, project: &str) -> Result<Self, NodeError> {
-        Ok(COLLECTION.get(node, id_of_project(project))?.unwrap_or_else(|| Self::new(project)))
+    /// `key` is the name of a project, or a [`Self::key`].
+    pub fn with_key(node: &NodeHandle, key: &str) -> Result<Self, NodeError> {
+        Ok(COLLECTION.get(node, id_of_project(key))?.unwrap_or_else(|| Self::new(key)))
+    }
+
+    /// The text from which its id is derived. A run has it as a tag, unless it is the project of that run.
+    pub fn key(&self) -> &str {
+        if self.part.is_empty() { &self.project } else { &self.part }
     }
 
     pub fn check_active(&self) -> Result<()> {

@@ -8,6 +8,7 @@ use proto::{ContentId, JobId};
 
 use super::documents::{Documents, job_id};
 use super::error::{Error, Result, invalid, not_found};
+use super::registry::{self, Model};
 use super::{logged_models, versions};
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
@@ -41,8 +42,13 @@ pub fn parts(path: &str) -> Result<Vec<&str>> {
     if parts.contains(&"..") { Err(invalid("Invalid path")) } else { Ok(parts) }
 }
 
-/// The name, the number if it is registered, the run, and the path in its artifacts.
-pub(super) fn locate(node: &impl Documents, reference: &str) -> Result<(String, Option<u64>, String, String)> {
+/// The name, the number if it is registered, the run, and the path in its artifacts. `find` says which registered model
+/// a name means.
+pub(super) fn locate(
+    node: &impl Documents,
+    reference: &str,
+    find: impl FnOnce(&str) -> Result<Model>,
+) -> Result<(String, Option<u64>, String, String)> {
     if let Some(rest) = reference.strip_prefix("runs:/") {
         let (run, path) = rest.trim_matches('/').split_once('/').unwrap_or((rest.trim_matches('/'), ""));
         return Ok((path.rsplit('/').next().unwrap_or(path).to_owned(), None, run.to_owned(), path.to_owned()));
@@ -50,8 +56,10 @@ pub(super) fn locate(node: &impl Documents, reference: &str) -> Result<(String, 
     let model = reference.trim_start_matches("models:/");
     let (name, number, location) = match model.rsplit_once(['/', '@']) {
         Some((name, which)) => {
-            let (number, location) = versions::location(node, name, which)?;
-            (name.to_owned(), Some(number), location)
+            let model = find(name)?;
+            let name = model.name.clone();
+            let (number, location) = versions::location(node, model, which)?;
+            (name, Some(number), location)
         }
         None => logged_models::stored(node, model).map(|logged| (logged.name, None, logged.artifact_uri))?,
     };
@@ -60,13 +68,15 @@ pub(super) fn locate(node: &impl Documents, reference: &str) -> Result<(String, 
     Ok((name, number, run, path))
 }
 
-pub(crate) async fn model_files(node: &NodeHandle, reference: &str) -> Result<ModelFiles, ApiError> {
+/// The name of a registered model is meant in the project `own`.
+pub(crate) async fn model_files(node: &NodeHandle, own: &str, reference: &str) -> Result<ModelFiles, ApiError> {
     let missing = |why: &str| {
         let hint = "write models:/NAME/NUMBER, models:/NAME@ALIAS or runs:/RUN/PATH";
         ApiError(ErrorBody::not_found(format!("cannot find {reference}: {why}"), hint))
     };
-    let (handle, text) = (node.clone(), reference.to_owned());
-    let located = blocking(move || Ok::<_, ApiError>(locate(&handle, &text))).await?;
+    let (handle, own, text) = (node.clone(), own.to_owned(), reference.to_owned());
+    let located =
+        blocking(move || Ok::<_, ApiError>(locate(&handle, &text, |name| registry::find(&handle, &own, name)))).await?;
     let (name, number, run, path) = located.map_err(|Error(_, why)| missing(&why))?;
     let id = job_id(&run).ok_or_else(|| missing("there is no such run"))?;
     let known = node.job(id)?.unwrap_or_default();

@@ -124,7 +124,7 @@ impl Versions {
 }
 
 /// The project of the run that has the files of a version, or else of the run that it names. Blocks.
-pub fn project(node: &NodeHandle, version: &Version) -> Result<Option<String>> {
+pub fn project(node: &NodeHandle, version: &Version) -> Result<Option<String>, NodeError> {
     let path = version.location.strip_prefix("mlflow-artifacts:");
     let files_run = path.and_then(|path| resolve(node, path).ok()).map(|(run, _)| run);
     let Some(id) = job_id(files_run.as_ref().unwrap_or(&version.run)) else { return Ok(None) };
@@ -143,9 +143,9 @@ pub fn registered_sizes(node: &NodeHandle) -> Result<Vec<(String, String, u64)>,
     Ok(sizes)
 }
 
-/// A registered model belongs to the projects of all runs that have its files. Blocks.
+/// The projects whose rights a registered model needs: its own, and those of all runs that have its files. Blocks.
 pub fn projects(node: &NodeHandle, model: Model) -> Result<BTreeSet<String>> {
-    let mut projects = BTreeSet::new();
+    let mut projects = BTreeSet::from_iter((!model.project.is_empty()).then(|| model.project.clone()));
     for version in Versions::read(node, model)?.existing() {
         projects.extend(project(node, version)?);
     }
@@ -164,8 +164,8 @@ pub fn readable(node: &NodeHandle, models: Vec<Model>) -> Result<Vec<Model>> {
 }
 
 /// The number of a version and the address of its files. `which` is a number, a stage or an alias. Blocks.
-pub(super) fn location(node: &impl Documents, name: &str, which: &str) -> Result<(u64, String)> {
-    let versions = Versions::read(node, registry::find(node, name)?)?;
+pub(super) fn location(node: &impl Documents, model: Model, which: &str) -> Result<(u64, String)> {
+    let versions = Versions::read(node, model)?;
     let staged = versions.existing().filter(|version| version.stage.eq_ignore_ascii_case(which)).last();
     let version = match which.parse() {
         Ok(number) => versions.numbered(number)?,
@@ -174,7 +174,8 @@ pub(super) fn location(node: &impl Documents, name: &str, which: &str) -> Result
     Ok((version.number, version.location.clone()))
 }
 
-/// The events that delete the versions whose files are in a project, and the models that have no other. Blocks.
+/// The events that delete the models of a project, the versions whose files are in it, and the models without a project
+/// that have no other. Blocks.
 pub(super) fn removal_of_project(
     node: &NodeHandle,
     project: &str,
@@ -183,8 +184,9 @@ pub(super) fn removal_of_project(
     for model in registry::all(node)? {
         let versions = version_collection(&model).values(node)?.into_iter().filter(|it| !it.is_deleted);
         let (own, others): (Vec<_>, Vec<_>) =
-            versions.partition(|it| it.stored.as_ref().is_some_and(|it| it.0 == project));
-        events.extend(model.deletion().filter(|_| others.is_empty() && !own.is_empty()));
+            versions.partition(|it| model.project == project || it.stored.as_ref().is_some_and(|it| it.0 == project));
+        let is_emptied = model.project.is_empty() && others.is_empty() && !own.is_empty();
+        events.extend(model.deletion().filter(|_| is_emptied || model.project == project));
         for Version { id, number, .. } in own {
             let rest = Version { id, number, is_deleted: true, ..Version::default() };
             events.extend(written(&version_collection(&model), &rest.id, &rest).ok());
@@ -205,7 +207,7 @@ pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), Api
         let mut versions = version_collection(&model).values(node)?;
         renumber(&mut versions);
         if let Some(version) = versions.iter().filter(|version| !version.is_deleted).find(needs_job) {
-            let (name, number) = (&model.name, version.number);
+            let (name, number) = (model.shown_name(), version.number);
             let message = format!("job {id} has the files of version {number} of the registered model {name:?}");
             let hint = format!("delete the version first: MlflowClient().delete_model_version({name:?}, {number})");
             return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());

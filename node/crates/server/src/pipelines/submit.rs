@@ -477,7 +477,7 @@ fn by_hash(mut requests: Vec<InputRequest>, spec: &GroupSpec) -> Vec<InputReques
             *request = (&input).into();
         }
         if !is_mlflow_reference(&request.reference) {
-            request.reference = format!("{}@{}", input.name, input.manifest);
+            request.reference = crate::versions::lasting_reference(&input);
         }
     }
     requests

@@ -90,10 +90,10 @@ pub(super) async fn details(
         let ScheduleSettings { mut job, mut pipeline, .. } = settings;
         let steps = pipeline.iter_mut().flat_map(|pipeline| &mut pipeline.definition.steps).map(|step| &mut step.job);
         for job in job.iter_mut().chain(steps) {
-            LabelForm::Shown.apply(&node, job)?;
+            LabelForm::Shown.apply(&node, &stored.schedule.project, job)?;
             rights::foreign::shorten_references(job);
         }
-        Ok::<_, NodeError>(ScheduleDetails { schedule, job, pipeline, files_unix_ms, node: first, history, warning })
+        Ok::<_, ApiError>(ScheduleDetails { schedule, job, pipeline, files_unix_ms, node: first, history, warning })
     };
     blocking(read).await
 }

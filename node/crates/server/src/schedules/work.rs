@@ -62,6 +62,7 @@ impl Work {
             (None, None) => return Ok(None),
             (Some(mut job), None) => {
                 submission::name_secrets(node, &mut job);
+                rights::private::require_bundle(node, &job.bundle, owner.as_deref().unwrap_or(&job.user)).await?;
                 submission::reuse::narrow(node, &mut job).await?;
                 let job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
                 let spec = check_job(node, caller, &job).await?;
@@ -75,7 +76,10 @@ impl Work {
             }
             _ => return Err(ErrorBody::bad_input("a schedule cannot run both a job and a pipeline", "give one").into()),
         };
-        work.request.jobs_mut().into_iter().try_for_each(|job| LabelForm::Stored.apply(node, job))?;
+        work.request
+            .jobs_mut()
+            .into_iter()
+            .try_for_each(|job| LabelForm::Stored.apply(node, &work.spec.project, job))?;
         work.spec.near.clear();
         work.files_unix_ms = (!work.bundles().is_empty()).then(daemon::unix_ms);
         // Other nodes will submit it, but it comes from this one.
@@ -97,7 +101,12 @@ impl Work {
 
     pub(super) async fn read(node: &NodeHandle, schedule: &Schedule) -> Result<Option<Self>, ApiError> {
         let (node, schedule) = (node.clone(), schedule.clone());
-        blocking(move || Self::load(&node, &schedule)).await
+        blocking(move || {
+            let Some(mut work) = Self::load(&node, &schedule)? else { return Ok(None) };
+            work.request.jobs_mut().into_iter().try_for_each(|job| LabelForm::Loaded.apply(&node, "", job))?;
+            Ok::<_, ApiError>(Some(work))
+        })
+        .await
     }
 
     /// The user and the project.

@@ -15,8 +15,10 @@ use proto::{GroupId, GroupSpec, JobId, Member};
 use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
 use crate::error::ApiError;
+use crate::lookup::names::of_colleague;
 use crate::lookup::parts::rounds;
 use crate::lookup::{has_ended, job_id, job_records};
+use crate::scope;
 
 /// Adds the values of `--input`. The job waits for the success of those that have not ended. Values that are `kept`
 /// from an earlier job mean what they meant for it, unless that job has failed and was repeated.
@@ -38,6 +40,12 @@ pub(super) async fn add_inputs(
         let on = rounds(node, named)?.pop().filter(|_| !kept.contains(text)).map_or(named, |(last, _)| last);
         let (group, job) = job_records(node, on).await?;
         group.submitted.iter().try_for_each(|it| check_source(&input, &it.spec, on.member))?;
+        if let Some(theirs) = group.submitted.as_ref().map(|it| &it.spec).filter(|_| !kept.contains(text)) {
+            if theirs.user != spec.user && theirs.name == input.step {
+                return Err(of_colleague(&input.step, &theirs.user, named));
+            }
+            scope::check_flow(node, &format!("job {on}"), &theirs.project, &spec.project)?;
+        }
         if group.submitted.iter().any(|it| it.spec.options.cache.is_some() && proto::sweep::is_sweep(&it.spec)) {
             proto::model::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
         }

@@ -1,7 +1,7 @@
 //! Routes that add, change and remove versions. Whoever may write to a project may add versions. All else is
 //! for the owner of a name and admins.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::Done;
@@ -16,16 +16,18 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::history::event::Event;
 use proto::model::blob::FileKind;
 use proto::results::FileRole;
+use proto::scope::{FullName, WrittenName};
+use proto::version::series::{self, bare_name};
 use proto::version::{
     Asset, AssetKind, History, Input, Reference, Selector, Version, alias_document, alias_version_document, assets,
-    check_alias, check_name, collection, is_within, metadata_document, to_text,
+    check_alias, check_full_name, collection, is_within, metadata_document, to_text,
 };
 use proto::{ContentId, JobId, Manifest, ManifestFile};
 use serde_json::Value;
 
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
-use super::{Found, RouteKind, checked_version, registered, store_manifest, users};
+use super::{Found, RouteKind, checked_version, names, registered, store_manifest, users};
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -36,7 +38,7 @@ use crate::lookup::files::StoredFiles;
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
 use crate::writers::WriterIndex;
-use crate::{repeats, storage_quota, turns};
+use crate::{repeats, scope, storage_quota, turns};
 
 const NAMES_MAX: usize = 100_000;
 const VERSIONS_MAX: usize = 100_000;
@@ -48,6 +50,8 @@ const SOURCE_MAX: usize = 2 << 10;
 const FETCH_WAIT: Duration = Duration::from_secs(30);
 /// Number of removals in one write.
 const BATCH: usize = 200;
+/// Number of the events that create a name.
+const NAME_EVENTS: usize = 2;
 
 fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     let message = format!("the limit is {max} {what}");
@@ -57,6 +61,7 @@ fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
 /// A name in a project to which the caller may write.
 struct Editing {
     kind: AssetKind,
+    /// The key of its series.
     name: String,
     /// `None` if the name has no versions.
     stored: Option<Asset>,
@@ -77,7 +82,11 @@ impl Editing {
     }
 
     fn require_owner(&self) -> Result<(), ApiError> {
-        rights::require_owner(&format!("the {} {}", self.kind, self.name), &self.asset.owner, &self.asset.project)
+        rights::require_owner(
+            &format!("the {} {}", self.kind, bare_name(&self.name)),
+            &self.asset.owner,
+            &self.asset.project,
+        )
     }
 
     /// Checks what `user` sets together with a `version`. A colleague may repeat what is set, and describe that version.
@@ -110,6 +119,7 @@ impl Editing {
     fn events(&self, version: &Version, change: ChangeAssetRequest) -> Result<Vec<Event>, ApiError> {
         let (mut events, manifest) = (Vec::new(), version.manifest);
         let mut asset = self.asset.clone();
+        asset.project = change.project.unwrap_or(asset.project);
         asset.description = change.description.unwrap_or(asset.description);
         asset.tags = change.tags.unwrap_or(asset.tags);
         if asset.tags.iter().any(|tag| tag.trim().is_empty() || tag.contains(char::is_control)) {
@@ -117,14 +127,16 @@ impl Editing {
         }
         if self.stored.as_ref() != Some(&asset) {
             check_limit(to_text(&asset).len(), TEXT_MAX, "bytes for the description and the tags")?;
+            events.extend(self.stored.is_none().then(|| series::listing(self.kind, &self.name)));
             events.push(assets(self.kind).put(&self.name, &asset));
         }
         let aliases: BTreeSet<&String> = self.history.aliases().keys().chain(&change.set_aliases).collect();
         check_limit(aliases.len(), ALIASES_MAX, "aliases for a name")?;
         for alias in &change.remove_aliases {
             if !self.history.aliases().contains_key(alias) && !repeats::is_repeated() {
-                let hint = format!("see fnode {} show {}", self.kind, self.name);
-                return Err(ErrorBody::not_found(format!("{} has no alias {alias:?}", self.name), hint).into());
+                let name = FullName::new(&self.asset.project, bare_name(&self.name)).seen_from(&scope::own_project());
+                let hint = format!("see fnode {} show {name}", self.kind);
+                return Err(ErrorBody::not_found(format!("{name} has no alias {alias:?}"), hint).into());
             }
             events.push(collection(self.kind, &self.name).delete(alias_document(alias)));
         }
@@ -148,33 +160,52 @@ impl Editing {
     }
 
     /// Prepares the first version of a name.
-    async fn create(&mut self, node: &NodeHandle, owner: &str, project: &str) -> Result<(), ApiError> {
-        let project = if project.is_empty() { "default" } else { project };
-        check_project(project)?;
-        rights::require(project, Level::Write)?;
-        // Services and schedules that use this name would get the new model.
-        if let Some(model) = registered::with_name(node, self.kind, &self.name).await?
-            && !rights::may_name(&model.asset.owner)
-        {
-            let message = format!("{} has the model {} in the registry of MLflow", model.asset.owner, self.name);
-            return Err(ErrorBody::new(ErrorCode::Conflict, message, "choose another name").into());
-        }
+    async fn create(&mut self, node: &NodeHandle, owner: &str, full: &FullName) -> Result<(), ApiError> {
+        self.check_place(node, full).await?;
         let (handle, kind) = (node.clone(), self.kind);
         check_limit(blocking(move || assets(kind).names(&handle)).await?.len() + 1, NAMES_MAX, kind.plural())?;
-        self.asset = Asset { owner: owner.to_owned(), project: project.to_owned(), ..Asset::default() };
+        self.asset = Asset { owner: owner.to_owned(), project: full.project.clone(), ..Asset::default() };
         Ok(())
     }
 
-    /// Refuses a version for `project` if the name belongs to another one, whose readers would get the files.
-    fn check_is_in(&self, project: &str) -> Result<(), ApiError> {
-        let (kind, name, actual) = (self.kind, &self.name, &self.asset.project);
-        if actual == project {
-            return Ok(());
+    /// Checks that the caller may give this name to a project.
+    async fn check_place(&self, node: &NodeHandle, full: &FullName) -> Result<(), ApiError> {
+        check_project(&full.project)?;
+        rights::require(&full.project, Level::Write)?;
+        // Services and schedules that use this name would get the new model.
+        if let Some(model) = registered::with_name(node, self.kind, full).await?
+            && !rights::may_name(&model.asset.owner)
+        {
+            let message = format!("{} has the model {} in the registry of MLflow", model.asset.owner, full.name);
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, "choose another name").into());
         }
-        let message = format!("the {kind} {name} belongs to project {actual}, not to {project}");
-        let hint = format!("choose another name, or give the files to that project with --project {actual}");
-        Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into())
+        Ok(())
     }
+
+    async fn check_move(&self, node: &NodeHandle, project: &str) -> Result<(), ApiError> {
+        let (kind, full) = (self.kind, FullName::new(project, bare_name(&self.name)));
+        self.check_place(node, &full).await?;
+        if names::in_project(node, kind, &series::named(node, kind, &full.name)?, project)?.is_some() {
+            let message = format!("project {project} already has a {kind} {}", full.name);
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, "move or remove that one first").into());
+        }
+        let sizes: BTreeMap<_, _> = self.history.versions().iter().map(|it| (it.manifest, it.total_bytes)).collect();
+        let bytes = sizes.into_values().fold(0, u64::saturating_add);
+        // The versions keep their users, so only the quota of the project counts.
+        storage_quota::check_storage(node, "", project, bytes, registered_sizes).await
+    }
+}
+
+/// The name that gets a version. `given` is the project in the request, and `of_job` that of its job.
+fn name_to_write(kind: AssetKind, text: &str, given: &str, of_job: Option<&str>) -> Result<FullName, ApiError> {
+    let noun = kind.to_string();
+    let written = WrittenName::parse(&noun, text);
+    if written.project.is_some_and(|project| !given.is_empty() && project != given) {
+        return Err(ErrorBody::bad_input(format!("{text} is not in project {given}"), "name the project once").into());
+    }
+    let own = scope::own_project();
+    let project = [given, &own, of_job.unwrap_or_default()].into_iter().find(|project| !project.is_empty());
+    Ok(written.to_write(project.unwrap_or_default())?)
 }
 
 async fn write(node: &NodeHandle, events: Vec<Event>) -> Result<(), ApiError> {
@@ -192,37 +223,41 @@ pub(crate) async fn add(
     Path(name): Path<String>,
     ValidJson(request): ValidJson<AddVersionRequest>,
 ) -> ApiResult<AddVersionResponse> {
-    let (node, series) = (&node, collection(kind, &name));
-    check_name(&name)?;
+    let node = &node;
+    check_full_name(&name)?;
     node.membership().check_member()?;
     check_limit(request.source.len(), SOURCE_MAX, "bytes for the source")?;
     node.replication().catch_up().await?;
     let (mut version, is_of_job) = content(node, &caller, &request).await?;
+    let (manifest, job) = (version.manifest, version.job.parse::<JobId>().ok());
+    let group = job.map(|job| node.group(job.group)).transpose()?.flatten();
+    let of_job = group.as_ref().and_then(|group| group.project());
+    let full = name_to_write(kind, &name, &request.project, of_job)?;
+    check_project(&full.project)?;
+    rights::require(&full.project, Level::Write)?;
+    of_job.map(|from| scope::check_flow(node, &format!("job {}", version.job), from, &full.project)).transpose()?;
+    let series = collection(kind, &names::key_to_write(node, kind, &full)?);
     if let Polled::Running(_) = node.versions().confirm(series.name(), version.manifest, FETCH_WAIT).await? {
         let message = "this node still fetches or checks the files";
         return Err(ErrorBody::new(ErrorCode::Timeout, message, "repeat the request").into());
     }
     version.user = acting_user::user(&caller, &request.user).await?;
-    let (manifest, job) = (version.manifest, version.job.parse::<JobId>().ok());
-    let spec = job.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|group| group.submitted);
     version.worker = job.filter(|_| !request.bundle.is_empty()).map(|_| node.me());
-    let is_named = !request.project.is_empty();
-    let project = spec.filter(|_| !is_named).map_or(request.project, |it| it.spec.project.clone());
     let adder = job.filter(|_| version.worker.is_some());
     let job = match job.filter(|_| is_of_job) {
         Some(adder) if version.worker.is_some() => Some(credit_source(node, &writers, adder, &mut version).await?),
         Some(maker) => Some(maker),
         None if is_of_job => None,
-        None => find_maker(node, &writers, (kind, &name, &project), &mut version).await?,
+        None => find_maker(node, &writers, &full.project, &mut version).await?,
     };
 
     // Equal content from two jobs must become one version.
     let turn = turns::here(kind.plural()).await;
-    let mut editing = Editing::read(node, kind, &name).await?;
+    let key = names::key_to_write(node, kind, &full)?;
+    let series = collection(kind, &key);
+    let mut editing = Editing::read(node, kind, &key).await?;
     if editing.stored.is_none() {
-        editing.create(node, &version.user, &project).await?;
-    } else if is_named || node.policy()?.closed.contains(&project) {
-        editing.check_is_in(&project)?;
+        editing.create(node, &version.user, &full).await?;
     }
     let AddVersionRequest { description, tags, aliases: set_aliases, metadata, .. } = request;
     let tags = Some(&editing.asset.tags | &tags);
@@ -256,24 +291,28 @@ pub(crate) async fn add(
     let mut events = editing.events(&version, change)?;
     if is_new {
         // The version comes after its name, and before the aliases that point to it.
-        events.insert(usize::from(editing.stored.is_none()), editing.written(version.document()));
+        events.insert(if editing.stored.is_none() { NAME_EVENTS } else { 0 }, editing.written(version.document()));
     }
-    let link = Input::new(kind, &name, &version).link();
+    let link = Input::new(kind, &key, &version).link();
     let of_maker = job.map(|maker| (maker, if adder == Some(maker) { Relation::Made } else { Relation::Wrote }));
     let of_adder = adder.filter(|&adder| job != Some(adder)).map(|adder| (adder, Relation::Added));
     events.extend(of_maker.into_iter().chain(of_adder).flat_map(|(job, how)| lineage_events(job, how, &link)));
     write(node, events).await?;
-    let Asset { owner, project, .. } = &editing.asset;
-    if is_new && *owner != version.user {
-        rights::tell_caller(format!("this is now the latest version of {owner}'s {kind} {name}, in project {project}"));
-    }
-    let history = Editing::read(node, kind, &name).await?.history;
+    let history = Editing::read(node, kind, &key).await?.history;
     drop(turn);
 
     let copy = second_copy(node, series.name(), manifest).await?;
     let version = version_info(&history, history.with_content(manifest).unwrap_or(&version));
     let is_new = is_new || was_added;
-    Ok(Json(AddVersionResponse { name, version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
+    let FullName { project, name } = full;
+    Ok(Json(AddVersionResponse {
+        name,
+        project,
+        version,
+        is_new,
+        held_by: copy.held_by,
+        is_copying: !copy.progress.is_ready,
+    }))
 }
 
 /// A job that adds the files that it got from another job has not made them. Returns the job that has.
@@ -295,7 +334,7 @@ async fn credit_source(
 async fn find_maker(
     node: &NodeHandle,
     writers: &WriterIndex,
-    (kind, name, project): (AssetKind, &str, &str),
+    project: &str,
     version: &mut Version,
 ) -> Result<Option<JobId>, ApiError> {
     let user = version.user.clone();
@@ -306,7 +345,6 @@ async fn find_maker(
     };
     if let Some(job) = maker.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|it| it.submitted) {
         // The readers of the version must not learn the id of a job in another closed project.
-        let project = super::project_of(node, kind, name)?.unwrap_or_else(|| project.to_owned());
         let is_closed = node.policy()?.closed.contains(&job.spec.project);
         maker.take_if(|_| is_closed && job.spec.project != project);
     }
@@ -317,11 +355,15 @@ async fn find_maker(
 /// The files of a new version, and whether the job in it has made them.
 async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest) -> Result<(Version, bool), ApiError> {
     if request.bundle.is_empty() && is_mlflow_reference(&request.source) {
-        return Ok((Found::of_mlflow(node, AssetKind::Model, &request.source).await?.version, true));
+        return Ok((
+            Found::of_mlflow(node, AssetKind::Model, &scope::own_project(), &request.source).await?.version,
+            true,
+        ));
     }
     let job = named_job(node, caller, &request.job).await?;
     let (version, is_of_job) = match (request.bundle.parse::<ContentId>(), job) {
         (Ok(id), _) => {
+            crate::auth::rights::private::require_bundle(node, &request.bundle, &request.user).await?;
             let (files, is_file) = (node.replication().fetch_manifest(id).await?, request.is_file);
             let is_file = is_file && files.files.len() == 1;
             (Version { is_file, ..blocking(move || checked_version(id, &files)).await? }, job.is_some())
@@ -347,7 +389,7 @@ async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<(Versi
     let path: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let mut path = path.join("/");
     let key = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.artifacts.get(&path).cloned());
-    let list = StoredFiles::of(node, id, &group, Some(job)).await?.list(node).await?;
+    let list = StoredFiles::of(node, id, &group, Some(job)).await?.list_to_publish(node, &path).await?;
     // The whole directory is meant as it was left, without the images and tables that the job has logged.
     let all = if path.is_empty() && !list.directory().files.is_empty() { list.directory() } else { list.all() };
     let is_there = |path: &str| all.get(path).is_some() || !all.below(path).is_empty();
@@ -388,15 +430,18 @@ pub(crate) async fn change(
     Path(reference): Path<String>,
     ValidJson(request): ValidJson<ChangeAssetRequest>,
 ) -> ApiResult<AssetInfo> {
-    let (node, name) = (&node, Reference::parse(kind, &reference)?.name);
+    let node = &node;
     node.replication().catch_up().await?;
     let _turn = turns::here(kind.plural()).await;
-    let version = Found::changeable(node, kind, &reference).await?.version;
+    let Found { name, version, .. } = Found::changeable(node, kind, &reference).await?;
     let editing = Editing::read(node, kind, &name).await?;
     editing.require_owner()?;
+    if let Some(project) = request.project.as_ref().filter(|project| **project != editing.asset.project) {
+        editing.check_move(node, project).await?;
+    }
     write(node, editing.events(&version, request)?).await?;
     let Editing { asset, history, .. } = Editing::read(node, kind, &name).await?;
-    Ok(Json(asset_info(kind, name, asset, &history)))
+    Ok(Json(asset_info(kind, &name, asset, &history)))
 }
 
 /// The events that remove a version. Its document stays for its number, but without the address that it came from.
@@ -415,7 +460,7 @@ pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec
             let is_number = |document: &str| document.starts_with("version/") || document.starts_with("removed/");
             let others = of_name.all(node)?.into_iter().filter(|(document, _)| !is_number(document));
             events.extend(others.map(|(document, _)| of_name.delete(&document)));
-            events.push(assets(kind).delete(&name));
+            events.extend([assets(kind).delete(&name), series::unlisting(kind, &name)]);
         }
     }
     Ok(events)
@@ -433,8 +478,8 @@ pub(crate) async fn remove(
     }
     node.replication().catch_up().await?;
     let _turn = turns::here(kind.plural()).await;
-    let named = Found::changeable(node, kind, &text).await?.version;
-    let editing = Editing::read(node, kind, &name).await?;
+    let Found { name: key, version: named, .. } = Found::changeable(node, kind, &text).await?;
+    let editing = Editing::read(node, kind, &key).await?;
     editing.require_owner()?;
     let (history, all) = (&editing.history, editing.history.versions());
     let aliases = history.aliases().keys().filter_map(|alias| Some((alias.as_str(), history.aliased(alias)?.key())));
@@ -452,16 +497,16 @@ pub(crate) async fn remove(
     let aliases: Vec<&str> = aliases.iter().filter(|(_, key)| keys.contains(key)).map(|(alias, _)| *alias).collect();
     let lost =
         if aliases.is_empty() { String::new() } else { format!(", and with it the alias {}", aliases.join(" and ")) };
-    let used = users::of_removed(node, (kind, &name), history, keys, gone.clone()).await?;
+    let used = users::of_removed(node, (kind, &key), history, keys, gone.clone()).await?;
     // If the same content is added again, it must not get the old aliases and metadata back.
     let aliases = aliases.into_iter().flat_map(|alias| [alias_document(alias), alias_version_document(alias)]);
     let described = gone.iter().copied().filter(|&id| !history.metadata(id).is_empty());
-    let deleted = aliases.chain(described.map(metadata_document)).map(|it| collection(kind, &name).delete(&it));
+    let deleted = aliases.chain(described.map(metadata_document)).map(|it| collection(kind, &key).delete(&it));
     let mut events: Vec<Event> =
-        deleted.chain(removed.iter().flat_map(|version| removal(kind, &name, version))).collect();
+        deleted.chain(removed.iter().flat_map(|version| removal(kind, &key, version))).collect();
     if staying.is_empty() {
         let rest = Asset { description: String::new(), tags: BTreeSet::new(), ..editing.asset.clone() };
-        events.push(assets(kind).put(&name, &rest));
+        events.push(assets(kind).put(&key, &rest));
     }
     for batch in events.chunks(BATCH) {
         node.write_all(batch.to_vec()).await?;

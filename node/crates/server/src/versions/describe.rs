@@ -1,13 +1,17 @@
 //! Routes that describe datasets, models and their lineage.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::ErrorCode;
-use api::version::{AssetDetails, AssetInfo, AssetQuery, Assets, LineageJob, VersionInfo, VersionLink};
+use api::version::{
+    AssetDetails, AssetInfo, AssetQuery, Assets, LineageJob, VersionInfo, VersionLink, is_mlflow_reference,
+};
 use axum::Json;
 use daemon::versions::Lineage;
 use daemon::{NodeError, NodeHandle};
 use proto::history::record::JobRecord;
+use proto::version::series::{self, bare_name};
 use proto::version::{Asset, AssetKind, History, Link, PINS, Version, from_text};
 use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
@@ -18,6 +22,7 @@ use crate::auth::blocking::blocking;
 use crate::columns::names::compare as compare_names;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, view};
+use crate::scope::own_project;
 
 const PAGE: u32 = 200;
 const PAGE_MAX: u32 = 1_000;
@@ -45,7 +50,7 @@ pub(super) fn version_info(history: &History, version: &Version) -> VersionInfo 
     }
 }
 
-pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &History) -> AssetInfo {
+pub(super) fn asset_info(kind: AssetKind, key: &str, asset: Asset, history: &History) -> AssetInfo {
     let label = |alias: &String| Some((alias.clone(), history.aliased(alias)?.label.clone()));
     let renamed = history.renamed().map(|Version { number, label, user, .. }| {
         format!("two versions became v{number} during an outage, and the later one, by {user}, is now {label}")
@@ -56,7 +61,7 @@ pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &
     AssetInfo {
         conflict: Vec::from_iter(renamed.chain(superseded).chain(history.copy_warnings())).join("; "),
         kind: kind.into(),
-        name,
+        name: bare_name(key).to_owned(),
         project: asset.project,
         owner: asset.owner,
         description: asset.description,
@@ -76,40 +81,55 @@ pub(crate) async fn list(
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
     blocking(move || {
         let (mut page, visible) = (Assets::default(), crate::auth::rights::visible());
-        let is_wanted = |name: &String, description: &String, tags: &BTreeSet<String>, project: &str, user: &str| {
-            [name, description].into_iter().chain(tags).any(|text| text.to_lowercase().contains(&search))
+        let is_wanted = |name: &str, description: &str, tags: &BTreeSet<String>, project: &str, user: &str| {
+            [name, description]
+                .into_iter()
+                .chain(tags.iter().map(String::as_str))
+                .any(|text| text.to_lowercase().contains(&search))
                 && [(&query.project, project), (&query.user, user)]
                     .iter()
                     .all(|(wanted, it)| wanted.is_empty() || wanted == it)
         };
         let mut all = node.versions().assets(kind)?;
-        all.sort_by(|(one, _), (other, _)| compare_names(one, other));
-        let is_later = |name: &str| compare_names(name, &query.after).is_gt();
-        for (name, asset) in all {
-            if !is_wanted(&name, &asset.description, &asset.tags, &asset.project, &asset.owner)
+        all.sort_by(|one, other| order((bare_name(&one.0), &one.1.project), (bare_name(&other.0), &other.1.project)));
+        let is_later = |name: &str, project: &str| is_after((name, project), &query.after);
+        for (key, asset) in all {
+            if !is_wanted(bare_name(&key), &asset.description, &asset.tags, &asset.project, &asset.owner)
                 || !visible.allows(&asset.project)
             {
                 continue;
             }
-            let history = node.versions().history(kind, &name)?;
+            let history = node.versions().history(kind, &key)?;
             if history.versions().is_empty() {
                 continue;
             }
             page.total += 1;
-            if is_later(&name) && page.assets.len() < limit {
-                page.assets.push(asset_info(kind, name, asset, &history));
+            if is_later(bare_name(&key), &asset.project) && page.assets.len() < limit {
+                page.assets.push(asset_info(kind, &key, asset, &history));
             }
         }
         let mut registered = if kind == AssetKind::Model { registered::list(&node)? } else { Vec::new() };
         registered
             .retain(|model| is_wanted(&model.name, &model.description, &model.tags, &model.project, &model.owner));
         page.total += registered.len() as u32;
-        page.assets.extend(registered.into_iter().filter(|model| is_later(&model.name)));
-        page.assets.sort_by(|one, other| compare_names(&one.name, &other.name));
+        page.assets.extend(registered.into_iter().filter(|model| is_later(&model.name, &model.project)));
+        page.assets.sort_by(|one, other| order((&one.name, &one.project), (&other.name, &other.project)));
         page.assets.truncate(limit);
         Ok::<_, ApiError>(Json(page))
     })
     .await
+}
+
+/// By name, and then by project.
+fn order((name, project): (&str, &str), (other_name, other_project): (&str, &str)) -> Ordering {
+    compare_names(name, other_name).then_with(|| project.cmp(other_project))
+}
+
+fn is_after((name, project): (&str, &str), last: &str) -> bool {
+    match last.split_once('/').filter(|_| !is_mlflow_reference(last)) {
+        Some((last_project, last_name)) => order((name, project), (last_name, last_project)).is_gt(),
+        None => compare_names(name, last).is_gt(),
+    }
 }
 
 pub(crate) async fn show(
@@ -118,7 +138,9 @@ pub(crate) async fn show(
     Path(reference): Path<String>,
 ) -> ApiResult<AssetDetails> {
     let found = Found::new(&node, kind, &reference).await;
-    let Some(RegisteredVersion { model, version, .. }) = registered::find(&node, kind, &reference).await? else {
+    let Some(RegisteredVersion { model, version, .. }) =
+        registered::find(&node, kind, &own_project(), &reference).await?
+    else {
         return details(node, found?).await;
     };
     // A registered version exists, even if its files are outside of the cluster.
@@ -147,7 +169,7 @@ async fn details(node: NodeHandle, found: Found) -> ApiResult<AssetDetails> {
         let asset = node.versions().asset(kind, &name)?.filter(|_| is_ours).unwrap_or_default();
         let newest = history.versions().iter().rev().take(VERSIONS_SHOWN);
         Ok::<_, NodeError>(Json(AssetDetails {
-            asset: asset_info(kind, name, asset, &history),
+            asset: asset_info(kind, &name, asset, &history),
             version,
             versions: newest.map(|version| version_info(&history, version)).collect(),
             held_by,
@@ -200,15 +222,31 @@ impl Labels {
                 link.label.clone_from(&version.label);
             }
             let is_readable = super::is_readable(node, &link, history)?;
-            current.insert((link, is_readable));
+            let project = project_of(node, &link)?.filter(|project| crate::auth::rights::visible().allows(project));
+            current.insert((link, project.unwrap_or_default(), is_readable));
         }
         // The hash is enough to get the files.
-        let shown = |(link, is_readable): (Link, bool)| {
-            let link = VersionLink::from(link);
+        let shown = |(link, project, is_readable): (Link, String, bool)| {
+            let link = VersionLink { project, ..VersionLink::from(link) };
             if is_readable { link } else { VersionLink { hash: String::new(), ..link } }
         };
         Ok(current.into_iter().map(shown).collect())
     }
+}
+
+/// The project that has the name of a version now. Blocks.
+fn project_of(node: &NodeHandle, link: &Link) -> Result<Option<String>, NodeError> {
+    if link.label.starts_with("mlflow") {
+        return Ok(link.name.split_once('/').map(|(project, _)| project.to_owned()));
+    }
+    Ok(node.versions().asset(link.kind, &link.name)?.map(|asset| asset.project))
+}
+
+/// The history of the name of a link. Blocks.
+pub(crate) fn history_of(node: &NodeHandle, link: &VersionLink) -> Result<Option<History>, NodeError> {
+    let kind = link.kind.into();
+    let found = super::names::in_project(node, kind, &series::named(node, kind, &link.name)?, &link.project)?;
+    Ok(found.map(|(_, history)| history))
 }
 
 /// The versions that a job has read, and those that it has made. Blocks.

@@ -13,15 +13,16 @@ use axum::response::Response;
 use daemon::NodeHandle;
 use daemon::versions::{Polled, Progress, Relation, lineage_events};
 use proto::model::blob::FileKind;
-use proto::version::{Input, Pattern, check_name, collection};
+use proto::scope::WrittenName;
+use proto::version::{Input, Pattern, check_full_name, collection};
 use proto::{ContentId, JobId, ManifestFile};
 
-use super::{Found, RouteKind, describe, matching};
+use super::{Found, RouteKind, describe, matching, names};
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson, ValidQuery};
 use crate::lookup::{job_id, job_records};
-use crate::transfer;
+use crate::{scope, transfer};
 
 const PAGE: u32 = 200;
 const PAGE_MAX: u32 = 10_000;
@@ -104,17 +105,28 @@ pub(crate) async fn open(
         && let Some(submitted) = job_records(node, id).await?.0.submitted
     {
         crate::auth::rights::require_owner(&format!("job {id}"), &submitted.spec.user, &submitted.spec.project)?;
-        let versions = node.versions().clone();
-        if !blocking(move || versions.lineage(id, &submitted.spec)).await?.read.contains(&input.link()) {
+        let (versions, project) = (node.versions().clone(), submitted.spec.project.clone());
+        let read = blocking(move || versions.lineage(id, &submitted.spec)).await?.read;
+        if read.iter().all(|link| link.manifest != input.manifest) {
+            let (what, from) = (format!("the {kind} {}", found.bare_name()), found.project_of_files(node)?);
+            let hint = format!("run the job in {from}, or submit it with --{kind} and --project {project}");
+            scope::refuse_flow(node, &what, (&from, &project), &hint)?;
+        }
+        if !read.contains(&input.link()) {
             node.write_all(lineage_events(id, Relation::Read, &input.link())).await?;
         }
     }
+    let (version, name) = (found.info(), found.bare_name());
+    let response = UseResponse { version, name, project: found.project, ..UseResponse::default() };
     if request.record_only {
-        return Ok(Json(UseResponse { version: found.info(), name: found.name, ..UseResponse::default() }));
+        return Ok(Json(response));
     }
     let (progress, path) = split(node.versions().open(&input, WAIT).await?);
+    if path.is_some() {
+        crate::auth::rights::private::allow_version(node, input.manifest).await?;
+    }
     let path = path.unwrap_or_default().display().to_string();
-    Ok(Json(UseResponse { progress, path, version: found.info(), name: found.name }))
+    Ok(Json(UseResponse { progress, path, ..response }))
 }
 
 pub(crate) async fn copy(
@@ -148,13 +160,19 @@ pub(crate) async fn import(
     Path(name): Path<String>,
     ValidJson(ImportRequest { path, device, inode, pattern }): ValidJson<ImportRequest>,
 ) -> ApiResult<ImportResponse> {
-    check_name(&name)?;
+    check_full_name(&name)?;
     let is_same = |meta: std::fs::Metadata| (meta.dev(), meta.ino()) == (device, inode);
     // Only on the Unix socket is it certain that the caller could read everything that the node can.
     if !matches!(caller, Caller::Owner { .. }) || !tokio::fs::metadata(&path).await.is_ok_and(is_same) {
         let message = format!("the node does not read {path:?} for this client");
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "send the files with POST /bundles").into());
     }
-    let (progress, bundle) = split(node.versions().import((kind, name), (path.into(), pattern), WAIT).await?);
+    // The key only tells which files the node need not store again.
+    let full = WrittenName::parse("", &name).to_write(&scope::own_project()).ok();
+    let key = full.map(|full| names::key_to_write(&node, kind, &full)).transpose()?.unwrap_or_default();
+    let (progress, bundle) = split(node.versions().import((kind, key), (path.into(), pattern), WAIT).await?);
+    if let Some(manifest) = bundle {
+        crate::auth::rights::private::allow_bundle(&node, manifest);
+    }
     Ok(Json(ImportResponse { progress, bundle: bundle.map(|id| id.to_string()).unwrap_or_default() }))
 }

@@ -4,24 +4,34 @@ use api::error::ErrorCode;
 use daemon::NodeHandle;
 use proto::version::{AssetKind, Reference};
 
+use super::names::{self, Purpose};
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
 /// Adds to the hint of an error about the reference `text`.
-pub(super) async fn with_hint(node: &NodeHandle, kind: AssetKind, text: &str, mut error: ApiError) -> ApiError {
+pub(super) async fn with_hint(
+    node: &NodeHandle,
+    kind: AssetKind,
+    own: &str,
+    text: &str,
+    mut error: ApiError,
+) -> ApiError {
     let is_unknown = error.0.code == ErrorCode::NotFound && error.0.message.starts_with("there is no");
-    let hint = if is_unknown { for_unknown(node, kind, text).await } else { for_invalid(kind, text) };
+    let hint = if is_unknown { for_unknown(node, kind, own, text).await } else { for_invalid(kind, text) };
     if let Some(hint) = hint {
         error.0.hint = if error.0.hint.is_empty() { hint } else { format!("{}; {hint}", error.0.hint) };
     }
     error
 }
 
-async fn for_unknown(node: &NodeHandle, kind: AssetKind, text: &str) -> Option<String> {
+async fn for_unknown(node: &NodeHandle, kind: AssetKind, own: &str, text: &str) -> Option<String> {
     let other = AssetKind::ALL.into_iter().find(|other| *other != kind)?;
     let name = Reference::parse(kind, text).ok()?.name;
-    let (newest, versions) = (Reference::parse(other, &name).ok()?, node.versions().clone());
-    blocking(move || versions.find(other, &newest)).await.ok().map(|_| format!("{name} is a {other}"))
+    let (node, own, wanted) = (node.clone(), own.to_owned(), name.clone());
+    match blocking(move || names::find(&node, other, &own, &wanted, Purpose::Read)).await {
+        Ok(_) => Some(format!("{name} is a {other}")),
+        Err(_) => name.contains('/').then(|| for_path(kind)),
+    }
 }
 
 fn for_invalid(kind: AssetKind, text: &str) -> Option<String> {
@@ -29,6 +39,10 @@ fn for_invalid(kind: AssetKind, text: &str) -> Option<String> {
     match (Reference::parse(kind, text), Reference::parse(kind, &with_at)) {
         (Ok(_), _) => None,
         (Err(_), Ok(_)) => Some(format!("write {with_at}")),
-        (Err(_), Err(_)) => text.contains('/').then(|| format!("add files first with: fnode {kind} add NAME PATH")),
+        (Err(_), Err(_)) => text.contains('/').then(|| for_path(kind)),
     }
+}
+
+fn for_path(kind: AssetKind) -> String {
+    format!("add files first with: fnode {kind} add NAME PATH")
 }

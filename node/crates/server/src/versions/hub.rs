@@ -12,8 +12,10 @@ use axum::http::Method;
 use daemon::versions::hub_event;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::version::AssetKind;
+use proto::version::series::lasting_name;
 use proto::{CacheKey, ContentId};
 
+use super::names::Purpose;
 use super::{Found, RouteKind};
 use crate::auth::blocking::blocking;
 use crate::auth::rights;
@@ -62,13 +64,18 @@ pub(super) async fn find(node: &NodeHandle, kind: AssetKind, address: &HubAddres
         let message = format!("the cluster has no copy of {address} that you can read");
         return Err(ErrorBody::not_found(message, format!("download it with: fnode {kind} add {address}")).into());
     };
-    Found::of_cluster(node, kind, &copy.reference()).await
+    Found::of_cluster(node, kind, "", &lasting_name(&copy.reference()), Purpose::Read).await
 }
 
 async fn list(node: NodeHandle, RouteKind(kind): RouteKind, Path(text): Path<String>) -> ApiResult<HubCopies> {
     let address = parse(&text)?;
     node.replication().catch_up().await?;
-    Ok(Json(HubCopies { copies: copies(&node, kind, &address).await? }))
+    let copies = copies(&node, kind, &address).await?;
+    // The caller may add such a copy under another name.
+    for manifest in copies.iter().filter_map(|copy| copy.hash.parse().ok()) {
+        crate::auth::rights::private::allow_bundle(&node, manifest);
+    }
+    Ok(Json(HubCopies { copies }))
 }
 
 async fn record(
@@ -81,7 +88,8 @@ async fn record(
     if !copy.is_valid() || copy.address() != address || is_commit(&copy.revision) && copy.revision != copy.commit {
         return Err(ErrorBody::bad_input(format!("this is no copy of {address}"), "give its whole commit").into());
     }
-    let Found { name, version, .. } = Found::of_cluster(&node, kind, &copy.reference()).await?;
+    let Found { name, version, .. } =
+        Found::of_cluster(&node, kind, &crate::scope::own_project(), &copy.reference(), Purpose::Read).await?;
     let mut copy = HubCopy { name, hash: version.manifest.to_string(), ..copy };
     let known = copies(&node, kind, &address).await?;
     let is_same = |it: &&HubCopy| it.reference() == copy.reference() && it.commit == copy.commit;

@@ -7,8 +7,9 @@ pub(crate) mod files;
 mod hints;
 pub(crate) mod hub;
 pub mod labels;
+pub mod names;
 mod registered;
-mod users;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,16 +17,18 @@ use std::time::{Duration, Instant};
 use api::error::{ErrorBody, ErrorCode};
 use api::options::INPUTS_MAX;
 use api::version::hub::SCHEME;
-use api::version::{InputRequest, VersionInfo, is_mlflow_reference};
+use api::version::{AssetInfo, InputRequest, VersionInfo, is_mlflow_reference};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use daemon::versions::{Polled, Relation, lineage_events};
+use daemon::versions::{Polled, Relation, lineage_events, select};
 use daemon::{NodeError, NodeHandle};
 use proto::model::blob::FileKind;
 use proto::model::codec;
+use proto::scope::{FullName, SHELF};
+use proto::version::series::{bare_name, lasting_name};
 use proto::version::{
     AssetKind, History, Input, Pattern, Reference, Selector, Version, VersionError, check_paths, collection, inputs,
-    is_within, set_inputs,
+    is_within, set_inputs, usual_path,
 };
 use proto::{GroupId, GroupSpec, JobId, Manifest, ManifestFile};
 
@@ -35,6 +38,8 @@ use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::ApiError;
+use crate::scope;
+use names::{Named, Purpose};
 
 /// Stands for the outputs of a job, which may not exist yet.
 const NO_FILES: proto::ContentId = proto::ContentId([0; 32]);
@@ -62,67 +67,118 @@ impl From<VersionError> for ApiError {
 /// The version that a reference names.
 struct Found {
     kind: AssetKind,
+    /// The key of its series.
     name: String,
+    /// Empty for a model of MLflow that is not registered.
+    project: String,
     /// Empty for models of MLflow.
     history: History,
     version: Version,
 }
 
 impl Found {
+    /// The name is meant in the caller's project.
     async fn new(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
-        // The version may have been added on another node a moment ago.
-        match Self::here(node, kind, text).await {
-            Err(ApiError(body)) if body.code == ErrorCode::NotFound => {
-                node.replication().catch_up().await?;
-                Self::here(node, kind, text).await
-            }
-            found => found,
+        let own = scope::own_project();
+        match Self::here(node, kind, &own, text).await {
+            Err(ApiError(body)) if body.code == ErrorCode::NotFound => {}
+            Ok(found) if found.project == SHELF && own != SHELF && !text.contains('/') => {}
+            found => return found,
         }
+        // The caller's project may have got the version on another node a moment ago.
+        node.replication().catch_up().await?;
+        Self::here(node, kind, &own, text).await
     }
 
-    async fn here(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+    async fn here(node: &NodeHandle, kind: AssetKind, own: &str, text: &str) -> Result<Self, ApiError> {
         if text.starts_with(SCHEME) {
             return hub::find(node, kind, &hub::parse(text)?).await;
         }
-        if let Some(registered) = registered::find(node, kind, text).await? {
-            let (found, listed) =
-                (Self::of_mlflow(node, kind, &registered.address).await?, registered.model.asset.name);
+        if let Some(registered) = registered::find(node, kind, own, text).await? {
+            let found = Self::of_mlflow(node, kind, own, &registered.address).await?;
+            let AssetInfo { name: listed, project, .. } = registered.model.asset;
             let is_named = !is_mlflow_reference(text) && !is_mlflow_reference(&listed);
-            return Ok(if is_named { Self { name: listed, ..found } } else { found });
+            let name = FullName::new(&project, if is_named { &listed } else { &found.name }).to_string();
+            return Ok(Self { name, project, ..found });
         }
         if is_mlflow_reference(text) {
-            return Self::of_mlflow(node, kind, text).await;
+            return Self::of_mlflow(node, kind, own, text).await;
         }
-        match Self::of_cluster(node, kind, text).await {
-            Err(error) => Err(hints::with_hint(node, kind, text, error).await),
+        match Self::of_cluster(node, kind, own, text, Purpose::Read).await {
+            Err(error) => Err(hints::with_hint(node, kind, own, text, error).await),
             found => found,
         }
     }
 
     /// Like [`Self::here`], for a request that changes the version.
     async fn changeable(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
-        if registered::find(node, kind, text).await?.is_some() {
+        let own = scope::own_project();
+        if registered::find(node, kind, &own, text).await?.is_some() {
             let message = format!("{text} is in the registry of MLflow");
             return Err(ErrorBody::new(ErrorCode::Conflict, message, "change it with MlflowClient").into());
         }
-        Self::here(node, kind, text).await
+        match Self::of_cluster(node, kind, &own, text, Purpose::Change).await {
+            Err(error) => Err(hints::with_hint(node, kind, &own, text, error).await),
+            found => found,
+        }
     }
 
-    async fn of_cluster(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
-        let (reference, versions) = (Reference::parse(kind, text)?, node.versions().clone());
-        let (name, selector) = (reference.name.clone(), reference.selector.clone());
-        check_readable(node, kind, &name)?;
-        let (history, version) = blocking(move || versions.find(kind, &reference)).await?;
-        let version = own_version(&history, &selector).cloned().unwrap_or(version);
-        Ok(Self { kind, name, history, version })
+    async fn of_cluster(
+        node: &NodeHandle,
+        kind: AssetKind,
+        own: &str,
+        text: &str,
+        purpose: Purpose,
+    ) -> Result<Self, ApiError> {
+        let (node, own, reference) = (node.clone(), own.to_owned(), Reference::parse(kind, text)?);
+        blocking(move || match Self::in_series(&node, kind, &own, &reference, purpose) {
+            // Jobs and stored steps name a version by its key and its hash. The hash leaves no doubt about the files.
+            Err(ApiError(error)) if reference.has_whole_hash() && purpose == Purpose::Read => {
+                let by_key = Reference { name: lasting_name(&reference.name), ..reference };
+                Self::in_series(&node, kind, &own, &by_key, purpose).map_err(|_| ApiError(error))
+            }
+            found => found,
+        })
+        .await
     }
 
-    async fn of_mlflow(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
-        let model = crate::mlflow::model_files(node, text).await?;
+    /// Blocks.
+    fn in_series(
+        node: &NodeHandle,
+        kind: AssetKind,
+        own: &str,
+        reference: &Reference,
+        purpose: Purpose,
+    ) -> Result<Self, ApiError> {
+        let Named::Series(found) = names::find(node, kind, own, &reference.name, purpose)? else {
+            let message = format!("there is no {kind} {:?}", reference.name);
+            return Err(ErrorBody::not_found(message, format!("see fnode {kind} list")).into());
+        };
+        let (series, history) = *found;
+        let shown = Reference { name: series.full_name().seen_from(own), ..reference.clone() };
+        let version = select(kind, &shown, &history)?;
+        let version = own_version(&history, &reference.selector).unwrap_or(version).clone();
+        Ok(Self { kind, name: series.key, project: series.asset.project, history, version })
+    }
+
+    async fn of_mlflow(node: &NodeHandle, kind: AssetKind, own: &str, text: &str) -> Result<Self, ApiError> {
+        let model = crate::mlflow::model_files(node, own, text).await?;
         crate::lookup::check_readable(node, model.job.group)?;
         let version = store_manifest(node, manifest_of(model.files)).await?;
         let version = Version { label: model.label, job: model.job.to_string(), source: text.to_owned(), ..version };
-        Ok(Self { kind, name: registered::input_name(&model.name), history: History::default(), version })
+        let name = registered::input_name(&model.name);
+        Ok(Self { kind, name, project: String::new(), history: History::default(), version })
+    }
+
+    /// The project whose readers can read the files.
+    fn project_of_files(&self, node: &NodeHandle) -> Result<String, NodeError> {
+        let run = self.version.job.parse::<JobId>().ok().filter(|_| self.history.versions().is_empty());
+        let group = run.map(|run| node.group(run.group)).transpose()?.flatten();
+        Ok(group.as_ref().and_then(|group| group.project()).unwrap_or(&self.project).to_owned())
+    }
+
+    fn bare_name(&self) -> String {
+        bare_name(&self.name).to_owned()
     }
 
     fn input(&self) -> Input {
@@ -150,15 +206,38 @@ pub(crate) fn count_registered(node: &NodeHandle, project: &str) -> u64 {
     registered::list(node).map_or(0, |all| all.iter().filter(|model| model.project == project).count() as u64)
 }
 
-/// The project of the dataset or model that a reference names. `None` if there is no such name.
-pub fn project_of(node: &NodeHandle, kind: AssetKind, reference: &str) -> Result<Option<String>, ApiError> {
+/// The project of the dataset or model that the caller reads under a reference. `None` for the addresses of the Hub and
+/// of MLflow.
+pub(crate) fn project_of(node: &NodeHandle, kind: AssetKind, reference: &str) -> Result<Option<String>, ApiError> {
     let Ok(Reference { name, .. }) = Reference::parse(kind, reference) else { return Ok(None) };
-    Ok(node.versions().asset(kind, &name)?.map(|asset| asset.project))
+    let found = names::find_series(node, kind, &scope::own_project(), &name)?;
+    Ok(found.map(|(series, _)| series.asset.project))
 }
 
-fn check_readable(node: &NodeHandle, kind: AssetKind, name: &str) -> Result<(), ApiError> {
-    let project = if rights::visible().is_everything() { None } else { project_of(node, kind, name)? };
-    project.map_or(Ok(()), |project| rights::require(&project, Level::Read))
+/// The project of a version that would be deleted, and its name in the inventory.
+pub(crate) async fn to_delete(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<(String, String), ApiError> {
+    let Found { name, project, history, version, .. } = Found::new(node, kind, text).await?;
+    if history.versions().is_empty() {
+        let message = "the files of a model of MLflow belong to its job";
+        return Err(ErrorBody::bad_input(message, "ask about that job; fnode model show names it").into());
+    }
+    let is_name = Reference::parse(kind, text).is_ok_and(|reference| reference.is_name);
+    Ok((project, if is_name { name } else { format!("{name}@{}", version.label) }))
+}
+
+/// A reference that means the version of an input in every project, and after a move.
+#[must_use]
+pub fn lasting_reference(input: &Input) -> String {
+    // The registry of MLflow knows its versions only by their numbers.
+    if input.label.starts_with("mlflow") {
+        return format!("{}@{}", input.name, input.label);
+    }
+    format!("{}@{}", lasting_name(&input.name), input.manifest)
+}
+
+fn check_readable(node: &NodeHandle, kind: AssetKind, key: &str) -> Result<(), ApiError> {
+    let asset = if rights::visible().is_everything() { None } else { node.versions().asset(kind, key)? };
+    asset.map_or(Ok(()), |asset| rights::require(&asset.project, Level::Read))
 }
 
 /// Whether the caller can surely read a version that a job has used or made. The project of a removed version is not
@@ -238,7 +317,12 @@ pub struct ResolvedInput {
     pub version: VersionInfo,
 }
 
-pub async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> Result<ResolvedInput, ApiError> {
+/// The version for work in `project`.
+pub async fn resolve_input(
+    node: &NodeHandle,
+    project: &str,
+    request: &InputRequest,
+) -> Result<ResolvedInput, ApiError> {
     // An alias that was just moved on another node must have its new meaning.
     node.replication().catch_up().await?;
     let (kind, mut pattern) = (request.kind.into(), request.pattern.clone());
@@ -248,9 +332,15 @@ pub async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> Result<
             pattern.clone_from(&address.pattern);
         }
         address.pattern.clone_from(&pattern);
-        (hub::find(node, kind, &address).await?, Some(collection(kind, &address.name()).name().to_owned()))
+        (hub::find(node, kind, &address).await?, Some(usual_path(kind, &address.name())))
     } else {
-        (Found::here(node, kind, &request.reference).await?, None)
+        let found = Found::here(node, kind, project, &request.reference).await?;
+        // A stored request was checked when it was made.
+        if !request.reference.starts_with('/') {
+            let what = format!("the {kind} {}", found.bare_name());
+            scope::check_flow(node, &what, &found.project_of_files(node)?, project)?;
+        }
+        (found, None)
     };
     let (mut input, mut version) = (Input { pattern, ..found.input() }, found.info());
     input.path = path.unwrap_or(input.path);
@@ -302,7 +392,7 @@ pub async fn add_inputs(node: &NodeHandle, spec: &mut GroupSpec, added: &[Resolv
         // The command that fetched the adapter has warned if its base is missing or hidden.
         if !is_given
             && all.len() < INPUTS_MAX
-            && let Ok(base) = resolve_input(node, &request).await
+            && let Ok(base) = resolve_input(node, &spec.project, &request).await
         {
             all.push(base.input.clone());
             bases.push(base);
@@ -331,7 +421,8 @@ pub(crate) async fn add_requested(
         let message = format!("a job can have at most {INPUTS_MAX} datasets and models");
         return Err(ErrorBody::bad_input(message, "read the others in its code").into());
     }
-    let resolved = futures::future::try_join_all(requests.iter().map(|request| resolve_input(node, request))).await?;
+    let resolving = requests.iter().map(|request| resolve_input(node, &spec.project, request));
+    let resolved = futures::future::try_join_all(resolving).await?;
     add_inputs(node, spec, &resolved).await
 }
 

@@ -219,7 +219,7 @@ pub(super) async fn info(
 pub(super) async fn details(node: &NodeHandle, stored: &StoredWorkspace) -> Result<WorkspaceDetails, ApiError> {
     let around = Surroundings::read(node).await?;
     let mut request = request_of(&stored.workspace);
-    LabelForm::Shown.apply(node, &mut request)?;
+    LabelForm::Shown.apply(node, &stored.workspace.project, &mut request)?;
     crate::auth::rights::foreign::shorten_references(&mut request);
     Ok(WorkspaceDetails {
         workspace: info(node, stored, &around).await?,

@@ -7,6 +7,7 @@ use api::submit::{Choices, DependencyInfo, Packages, SubmitRequest, TriggerOptio
 use api::version::{AssetKind, InputRequest};
 use api::workspace::{MoveWorkspaceRequest, StartWorkspaceRequest, WorkspaceDetails};
 use daemon::{NodeError, NodeHandle, ViewSnapshot, unix_ms};
+use proto::version::series::{bare_name, lasting_name};
 use proto::version::{Asset, to_text};
 use proto::workspace::{AGENT, StoredWorkspace, WORKSPACES, Workspace, collection, is_name, name_events};
 use proto::{DOCUMENT_MAX, GroupId, JobId, NodeId};
@@ -60,8 +61,10 @@ pub(crate) async fn start(
     match &before {
         Some(before) if describe::is_wanted(node, before)? => {
             let is_on_other_node = preferred.zip(last_node(before)).is_some_and(|(wanted, last)| wanted != last);
-            stored.workspace.request = pinned_request(node, &stored)?;
-            if stored.workspace.request != pinned_request(node, before)? || !request.from.is_empty() || is_on_other_node
+            stored.workspace.request = rewritten_request(node, &stored, LabelForm::Stored)?;
+            if stored.workspace.request != rewritten_request(node, before, LabelForm::Stored)?
+                || !request.from.is_empty()
+                || is_on_other_node
             {
                 let message = format!("workspace {name} runs, so its resources, its node and its files cannot change");
                 let hint = format!("stop it first with: fnode workspace stop {name}");
@@ -162,6 +165,7 @@ async fn create(
     if job.project.is_empty() {
         job.project = "default".to_owned();
     }
+    rights::private::require_bundle(node, &job.bundle, &request.user).await?;
     let first_files = match job.bundle.as_str() {
         "" => None,
         bundle => Some(bundle_of(node, bundle).await?.0.manifest),
@@ -214,6 +218,9 @@ async fn launch(
     before: Option<&StoredWorkspace>,
     preferred: Option<NodeId>,
 ) -> Result<(), ApiError> {
+    if before.is_some_and(|before| request_of(&before.workspace).inputs == request_of(&stored.workspace).inputs) {
+        stored.workspace.request = rewritten_request(node, &stored, LabelForm::Loaded)?;
+    }
     let mut request = job_request(node, &stored).await?;
     let unfinished = match before {
         Some(before) => node.group(before.workspace.job)?.filter(|group| !group.is_finished()).map(|_| before),
@@ -239,7 +246,7 @@ async fn launch(
     }
     let job = GroupId::v7(unix_ms(), rand::random());
     stored.workspace.job = job;
-    stored.workspace.request = pinned_request(node, &stored)?;
+    stored.workspace.request = rewritten_request(node, &stored, LabelForm::Stored)?;
     // A node runs only the job that the document names, so that comes first.
     node.write_all(name_events(&stored.name, stored.workspace.id, Some(&stored.workspace))).await?;
     let accepted = accept(node, Some(job), spec, &view, &names).await;
@@ -251,10 +258,10 @@ async fn launch(
     accepted.map(drop)
 }
 
-fn pinned_request(node: &NodeHandle, stored: &StoredWorkspace) -> Result<String, NodeError> {
+fn rewritten_request(node: &NodeHandle, stored: &StoredWorkspace, form: LabelForm) -> Result<String, ApiError> {
     let given = request_of(&stored.workspace);
     let mut pinned = given.clone();
-    LabelForm::Stored.apply(node, &mut pinned)?;
+    form.apply(node, &stored.workspace.project, &mut pinned)?;
     Ok(if pinned == given { stored.workspace.request.clone() } else { to_text(&pinned) })
 }
 
@@ -283,10 +290,11 @@ async fn job_request(node: &NodeHandle, stored: &StoredWorkspace) -> Result<Subm
 /// The latest versions of the project's datasets, the smallest first, except those that the user has `named`. Blocks.
 fn datasets_of(node: &NodeHandle, project: &str, named: &[InputRequest]) -> Result<Vec<InputRequest>, NodeError> {
     let kind = proto::version::AssetKind::Dataset;
-    let is_named = |name: &str| {
-        named
-            .iter()
-            .any(|input| input.reference.split('@').next() == Some(name) || input.path.starts_with(kind.plural()))
+    let is_named = |key: &str| {
+        named.iter().any(|input| {
+            let name = input.reference.split('@').next().unwrap_or_default();
+            bare_name(name) == bare_name(key) || input.path.starts_with(kind.plural())
+        })
     };
     let is_wanted = |(name, asset): &(String, Asset)| asset.project == project && !is_named(name);
     let mut sizes = Vec::new();
@@ -299,9 +307,9 @@ fn datasets_of(node: &NodeHandle, project: &str, named: &[InputRequest]) -> Resu
         total = total.saturating_add(*bytes);
         total <= DATASETS_MAX_BYTES
     });
-    let input = |(_, reference)| InputRequest {
+    let input = |(_, key): (u64, String)| InputRequest {
         kind: AssetKind::Dataset,
-        reference,
+        reference: lasting_name(&key),
         pattern: String::new(),
         path: String::new(),
     };

@@ -1,5 +1,6 @@
 //! Finds the jobs that wrote files, by the hashes of these files. `index.rs` and `file.rs` name the jobs that may have,
-//! and their own lists of files decide. Jobs that the caller cannot read are never found.
+//! and their own lists of files decide. Jobs that the caller cannot read are never found. Equal bytes in another project
+//! are a coincidence, such as the same download, so a search stays in its project.
 
 mod file;
 mod index;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use daemon::NodeError;
 use proto::model::blob::FileKind;
 use proto::results::{FileList, FileRole, content, is_same_file};
+use proto::scope::SHELF;
 use proto::sweep::Definition;
 use proto::sweep::history::best_trial;
 use proto::{ContentId, GroupId, GroupSpec, JobId, Manifest, ManifestFile, Member};
@@ -39,6 +41,7 @@ pub(crate) struct WriterPreference {
     pub(crate) job: String,
     /// The job that got the file, and that it must therefore precede.
     pub(crate) before: Option<GroupId>,
+    /// Other projects are not searched, apart from the shelf and from `job`. Empty: all are.
     pub(crate) project: String,
     pub(crate) user: String,
 }
@@ -94,7 +97,7 @@ impl WriterIndex {
             let job = of_job[0].0;
             let mut open: Vec<usize> = of_job.iter().flat_map(|(_, hash)| &by_hash[hash]).copied().collect();
             open.retain(|&at| found[at].len() < max);
-            if open.is_empty() || lists == LISTS_MAX {
+            if open.is_empty() || lists == LISTS_MAX || !self.is_searched(job, preferred)? {
                 continue;
             }
             let Some(list) = self.readable_list(job).await? else { continue };
@@ -211,6 +214,14 @@ impl WriterIndex {
             Some(maker) if self.is_in_project(maker, &spec.project)? => Ok(Some(maker)),
             _ => Ok(None),
         }
+    }
+
+    fn is_searched(&self, job: JobId, preferred: &WriterPreference) -> Result<bool, NodeError> {
+        if preferred.project.is_empty() || !preferred.job.is_empty() && job.to_string().ends_with(&preferred.job) {
+            return Ok(true);
+        }
+        let group = self.node.group(job.group)?;
+        Ok(group.as_ref().and_then(|group| group.project()).is_some_and(|it| it == preferred.project || it == SHELF))
     }
 
     fn is_in_project(&self, job: JobId, project: &str) -> Result<bool, NodeError> {

@@ -43,7 +43,7 @@ export async function askToRegister(job) {
     confirm: 'Register',
     async run({ name, source }) {
       const added = await send('POST', path`/models/${name.trim()}/versions`, { job: job.id, path: source.trim() });
-      go(assetHref('model', added.name, added.version.label));
+      go(assetHref({ ...added, kind: 'model' }, added.version.label));
     },
   });
 }

@@ -96,9 +96,17 @@ function askToRollBack(url, { service, revisions }) {
   });
 }
 
-function askToUpdate({ service, revisions: [{ models, job }] }) {
+function askToUpdate({ service, revisions: [{ models, job, source: text }] }) {
+  // Only the text names the projects of the models.
+  const references = text.endsWith(`${models.at(-1)}`) ? text.split(', ') : models;
   const source = models.length
-    ? html`<${Field} label="Models" name="models" value=${models.join(' ')} hint="For example digits@v3." required />`
+    ? html`<${Field}
+        label="Models"
+        name="models"
+        value=${references.join(' ')}
+        hint="For example digits@v3."
+        required
+      />`
     : html`<${Field} label="Id of a finished job" name="job" placeholder=${job} hint="Empty: the same files." />`;
   const revisionOf = ({ models, job }) =>
     models ? { models: models.trim().split(/[\s,]+/) } : { from_job: job.trim() };

@@ -2,7 +2,7 @@
 
 import { html, useState } from '../../vendor/preact.js';
 import { get, mayChange, path, send } from '../../core/api.js';
-import { go, serviceHref } from '../../core/route.js';
+import { fullName, go, serviceHref } from '../../core/route.js';
 import { Choice } from '../../ui/choice.js';
 import { ask, Field } from '../../ui/overlays.js';
 
@@ -49,14 +49,16 @@ function Target({ services, first, name, aliases }) {
 }
 
 /** A service that already runs the model is chosen at first. */
-export async function askToDeploy(model, { label, aliases }) {
+export async function askToDeploy(asset, { label, aliases }) {
+  const model = fullName(asset);
   const reference = `${model}@${label}`;
   const services = (await get('/services')).services.filter(mayChange);
-  const first = services.find(({ source }) => source.startsWith(`${model}@`))?.name ?? '';
-  const name = model.toLowerCase().replace(/[^a-z0-9]+/g, '-');
+  const runsIt = ({ source, project }) => source.startsWith(`${project === asset.project ? asset.name : model}@`);
+  const first = services.find(runsIt)?.name ?? '';
+  const name = asset.name.toLowerCase().replace(/[^a-z0-9]+/g, '-');
   const revision = { models: [reference] };
   ask({
-    title: `Deploy ${reference}`,
+    title: `Deploy ${asset.name}@${label}`,
     fields: html`<${Target} services=${services} first=${first} name=${name} aliases=${aliases} />`,
     confirm: 'Deploy',
     run({ target, name, rollout, alias }) {

@@ -14,9 +14,11 @@ import { colorOf, errorPercent, latency, rate, revisionName, withShare } from '.
 /** Older revisions are only shown while they have traffic. */
 const NEWEST_SHOWN = 4;
 
-function source({ source, models }) {
+/** The text of a revision names the project of a model, unless it is that of the service. */
+function source({ source, models }, service) {
   const [, name, label] = (models.length === 1 && models[0].match(/^([^@:]+)@(.+)$/)) || [];
-  const href = name && label !== 'mlflow' ? assetHref('model', name, label) : undefined;
+  const project = source.endsWith(`/${models[0]}`) ? source.split('/')[0] : service.project;
+  const href = name && label !== 'mlflow' ? assetHref({ kind: 'model', project, name }, label) : undefined;
   return html`<a class=${href && 'link'} href=${href} title=${source}>${source}</a>`;
 }
 
@@ -67,7 +69,11 @@ export function Revisions({ url, service, revisions }) {
   `;
   const columns = [
     ['Revision', name],
-    ['Runs', (row) => (row.models.length ? source(row) : html`<${WithJobNames} text=${row.source} />`), 'from-job'],
+    [
+      'Runs',
+      (row) => (row.models.length ? source(row, service) : html`<${WithJobNames} text=${row.source} />`),
+      'from-job',
+    ],
     ...metrics.map(([title, cell]) => [title, cell, 'number wide']),
     ['Share', share, 'share'],
     ['Requests/s', ({ traffic }) => rate(traffic.requests_per_s), 'number wide'],

@@ -3,7 +3,7 @@
 import { html } from '../../vendor/preact.js';
 import { mayChange, maySubmit, path, send } from '../../core/api.js';
 import { capitalized, plural } from '../../core/format.js';
-import { assetHref, go } from '../../core/route.js';
+import { assetHref, fullName, go } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { act, ask, copy, Field, Menu, toast } from '../../ui/overlays.js';
 import { askToDeploy } from '../services/deploy.js';
@@ -12,7 +12,7 @@ const isOwn = (asset) => !asset.registry && mayChange({ user: asset.owner });
 
 export function Actions({ asset, version, url, reference }) {
   const mayDeploy = asset.kind === 'model' && maySubmit();
-  const deploy = () => act(() => askToDeploy(asset.name, version));
+  const deploy = () => act(() => askToDeploy(asset, version));
   return html`
     <${Menu} icon="more" label="More actions" kind="quiet">
       <${Button} icon="copy" onClick=${() => copy(reference)}>Copy the reference<//>
@@ -20,13 +20,14 @@ export function Actions({ asset, version, url, reference }) {
       ${
         isOwn(asset) &&
         html`
+          <${Button} icon="edit" onClick=${() => move(asset, url)}>Move to another project<//>
           ${
             asset.versions > 1 &&
-            html`<${Button} icon="trash" kind="danger" onClick=${() => remove(asset, reference)}
+            html`<${Button} icon="trash" kind="danger" onClick=${() => remove(asset, version.label)}
               >Remove ${version.label}<//
             >`
           }
-          <${Button} icon="trash" kind="danger" onClick=${() => remove(asset, asset.name)}>Remove the ${asset.kind}<//>
+          <${Button} icon="trash" kind="danger" onClick=${() => remove(asset)}>Remove the ${asset.kind}<//>
         `
       }
     <//>
@@ -50,17 +51,31 @@ function edit({ name, description, tags }, url) {
   });
 }
 
-function remove({ kind, name, versions }, reference) {
-  const isAll = reference === name;
+function move(asset, url) {
   ask({
-    title: `Remove ${reference}?`,
+    title: 'Move to another project',
+    text: 'All readers of that project can then read all versions. Jobs, schedules and services keep using them.',
+    fields: html`<${Field} label="Project" name="project" value=${asset.project} required />`,
+    confirm: 'Move',
+    run: async ({ project }) => go(assetHref(await send('PATCH', url, { project: project.trim() }))),
+  });
+}
+
+/** Without a label, all versions are removed. */
+function remove(asset, label) {
+  const { kind, name, versions } = asset;
+  const isAll = !label;
+  const selector = isAll ? '' : `@${label}`;
+  const reference = fullName(asset) + selector;
+  ask({
+    title: `Remove ${name}${selector}?`,
     text: 'Its files and aliases are removed for everybody. This cannot be undone.',
     confirm: `Remove ${plural(isAll ? versions : 1, 'version')}`,
     isDangerous: true,
     async run() {
       const { done } = await send('DELETE', path`/${kind}s/${reference}`);
       toast(capitalized(done));
-      go(isAll ? `#/${kind}s` : assetHref(kind, name));
+      go(isAll ? `#/${kind}s` : assetHref(asset));
     },
   });
 }

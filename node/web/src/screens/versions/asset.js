@@ -1,13 +1,24 @@
 // The screen of a dataset or a model: its versions, and the lineage, files and users of the chosen one.
 
-import { html } from '../../vendor/preact.js';
+import { html, useEffect } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
 import { bytes, count, exactTime, plural, value } from '../../core/format.js';
 import { byImportance, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
 import { sortedParams } from '../../core/relevance.js';
-import { assetHref, compareHref, go, hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
+import {
+  assetHref,
+  compareHref,
+  fullName,
+  go,
+  href,
+  hrefWith,
+  jobHref,
+  param,
+  projectHref,
+  useTitle,
+} from '../../core/route.js';
 import { Button, ErrorNotice, Facts, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { Missing } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
@@ -26,23 +37,25 @@ const METRICS_MAX = 3;
 export function Asset({ kind, name }) {
   const wanted = param('version') ? `${name}@${param('version')}` : name;
   const { data, error } = useGet(path`/${kind}s/${wanted}`, 15_000);
-  useTitle(name);
-  if (error?.code === 'not_found') {
+  useTitle(data?.asset.name || name);
+  const isUnknown = error?.code === 'not_found';
+  if (isUnknown && !name.includes('/')) return html`<${Namesakes} kind=${kind} name=${name} wanted=${wanted} />`;
+  if (isUnknown) {
     return html`
       <${Missing} title="The ${kind} ${wanted}" list="${kind}s">
-        ${wanted !== name && html`<${Button} href=${assetHref(kind, name)}>Show the newest version<//>`}
+        ${wanted !== name && html`<${Button} href=${hrefWith({ version: '' })}>Show the newest version<//>`}
       <//>
     `;
   }
   if (!data) return html`<${Pending} error=${error} />`;
   const { asset, version } = data;
-  const reference = `${name}@${version.label}`;
+  const reference = `${asset.project ? fullName(asset) : name}@${version.label}`;
   const url = path`/${kind}s/${reference}`;
   return html`
     <${PageHead}
       list="${kind}s"
       project=${asset.project}
-      title=${name}
+      title=${asset.name || name}
       badge=${html`<span class="badge version">${version.label}</span>`}
       lead=${html`<${Summary} ...${asset} />`}
     >
@@ -70,6 +83,18 @@ export function Asset({ kind, name }) {
       </aside>
     </div>
   `;
+}
+
+/** An address without a project leads to the only one that has the name, or else to the list of those that have it. */
+function Namesakes({ kind, name, wanted }) {
+  const { data, error } = useGet(path`/${kind}s?search=${name}&limit=1000`);
+  const found = data?.assets.filter((asset) => asset.name === name) ?? [];
+  const address = found.length > 1 ? href(`/${kind}s`, { q: name }) : found[0] && assetHref(found[0], param('version'));
+  useEffect(() => {
+    if (address) go(address, { replace: true });
+  }, [address]);
+  if (!data || address) return html`<${Pending} error=${error} />`;
+  return html`<${Missing} title="The ${kind} ${wanted}" list="${kind}s" />`;
 }
 
 function Summary({ description, owner, versions, tags }) {
@@ -143,8 +168,7 @@ function Maker({ id, command, commit, is_dirty, params, metric_summaries: metric
 }
 
 function Users({ version, used_by: jobs, uses }) {
-  const link = ({ kind, name, label }) =>
-    html`<a class="link" href=${assetHref(kind, name, label)}>${name}@${label}</a>`;
+  const link = (made) => html`<a class="link" href=${assetHref(made, made.label)}>${made.name}@${made.label}</a>`;
   const columns = [
     ['Job', (job) => html`<a class="link" href=${jobHref(job.id)}>${jobName(job)}</a>`, 'grow'],
     ['User', (job) => job.user],

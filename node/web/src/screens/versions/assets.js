@@ -4,7 +4,7 @@ import { html } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
 import { bytes, capitalized, count, plural } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
-import { assetHref, hrefWith, param, route, setParams, useTitle } from '../../core/route.js';
+import { assetHref, fullName, hrefWith, param, route, setParams, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, PageHead, Pending, SearchInput, Time } from '../../ui/basics.js';
 import { List, NoneYet, PROJECT_COLUMN, ProjectFilter } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
@@ -26,14 +26,14 @@ const FIRST_STEPS = {
 
 const name = (asset) => html`
   <span class="job-link">
-    <a class="cut" href=${assetHref(asset.kind, asset.name)}>${asset.name}</a>
+    <a class="cut" href=${assetHref(asset)}>${asset.name}</a>
     <span class="faint cut wide" title=${asset.description}>${asset.description}</span>
   </span>
 `;
 const aliases = (asset) => html`
   <span class="row">
     ${Object.entries(asset.aliases).map(
-      ([alias, label]) => html`<a class="tag" href=${assetHref(asset.kind, asset.name, label)}>@${alias} ${label}</a>`,
+      ([alias, label]) => html`<a class="tag" href=${assetHref(asset, label)}>@${alias} ${label}</a>`,
     )}
   </span>
 `;
@@ -64,13 +64,14 @@ function All({ kind }) {
   const isEmpty = !total && !text && !isStale;
   const find = (q) => setParams({ q, after: '' }, { replace: true });
   const input = html`<${SearchInput} label="Name, description or tag" value=${text} delay=${150} onChange=${find} />`;
-  const next = assets.length === PAGE && total > PAGE && hrefWith({ after: assets.at(-1).name });
+  const next =
+    assets.length === PAGE && total > PAGE && hrefWith({ after: `${assets.at(-1).project}/${assets.at(-1).name}` });
   return html`
     <${PageHead} title=${title} lead=${total > PAGE && `There are ${plural(total, kind)}.`}
       ><${ProjectFilter} />${!isEmpty && input}<//
     >
     <${ErrorNotice} error=${error} />
-    ${assets.length > 0 && html`<${List} columns=${COLUMNS} rows=${assets} keyOf=${(asset) => asset.name} />`}
+    ${assets.length > 0 && html`<${List} columns=${COLUMNS} rows=${assets} keyOf=${fullName} />`}
     ${next && html`<a class="link" href=${next}>Show the next ones</a>`} ${isEmpty && html`<${None} kind=${kind} />`}
     ${
       !total &&

@@ -6,7 +6,7 @@ import { placeStages } from '../job/stage-layout.js';
 
 const BOXES_MAX = 4;
 
-const versionBox = ({ kind, name, label }) => ({ type: kind, name, label });
+const versionBox = ({ kind, project, name, label }) => ({ type: kind, project, name, label });
 const jobBox = (job) => ({ type: 'job', name: jobName(job), id: job.id, user: job.user });
 const serviceBox = (name) => ({ type: 'service', name });
 

@@ -11,9 +11,11 @@ import { Graph } from '../../ui/graph.js';
 import { Icon } from '../../ui/icons.js';
 import { jobGraph } from './lineage-layout.js';
 
-function linkOf({ type, name, label, id }) {
+function linkOf({ type, project, name, label, id }) {
   if (type === 'job') return jobHref(id);
-  return type === 'service' ? serviceHref(name) : label && label !== 'mlflow' && assetHref(type, name, label);
+  return type === 'service'
+    ? serviceHref(name)
+    : label && label !== 'mlflow' && assetHref({ kind: type, project, name }, label);
 }
 
 const describe = (box) => ({

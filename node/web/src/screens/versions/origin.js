@@ -27,9 +27,11 @@ export function Origin({ id, hasFirst }) {
 function Step({ job, names, isBrief }) {
   const line = (source) => html`<div><${Source} ...${source} maker=${names.get(source.job)} /></div>`;
   const lines = (isSubmitted) => job.sources.filter(({ kind }) => (kind === 'submitted') === isSubmitted).map(line);
-  const version = ({ kind, name, label, hash }) =>
+  const version = ({ kind, project, name, label, hash }) =>
     html`<div>
-      <a class=${hash && 'link'} href=${hash ? assetHref(kind, name, label) : undefined}>${name}@${label}</a>
+      <a class=${hash && 'link'} href=${hash ? assetHref({ kind, project, name }, label) : undefined}
+        >${name}@${label}</a
+      >
     </div>`;
   const more = job.more_sources > 0 && html`<div class="muted">Files of ${plural(job.more_sources, 'more job')}</div>`;
   const [inputs, submitted] = [lines(false), lines(true)];

@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::jobs::follow::interruptible;
 use crate::options::of_values;
 use crate::output::{Printer, say};
-use crate::project::{self, Source};
+use crate::project;
 use crate::submit::prepare::{WorkKind, prepare};
 use probes::{ProbeResult, Probes, finding};
 
@@ -52,7 +52,7 @@ pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output:
 
 /// What all jobs have in common. Their files are sent once.
 async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Result<SubmitRequest, CliError> {
-    let project = project::here(None, Source::Job..=Source::Setting)?.unwrap_or_else(|| "doctor".to_owned());
+    let project = project::for_work(args.options.value("project"), std::path::Path::new("."))?;
     let options = of_values([("project", project.as_str()), ("timeout", "15m")])?.then(&args.options);
     // `--active-env` needs a directory, and that needs a file.
     let empty = tempfile::tempdir().and_then(|dir| std::fs::write(dir.path().join("empty"), "").map(|()| dir));

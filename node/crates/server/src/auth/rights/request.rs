@@ -78,19 +78,19 @@ impl Rights {
             "page".clone_into(&mut via);
         }
         let project = home.or_else(|| actor.project.clone()).unwrap_or_default();
-        let names = NameContext { user: actor.user.clone(), project, change: false };
+        let names = NameContext { user: actor.user.clone(), project, ..NameContext::default() };
         Ok(Self { policy, actor, via, token, from_token, caller: caller.clone(), names, noted: Mutex::default() })
     }
 
     /// Adds what the client says about its names. Only a caller who may submit for others can be another user.
-    pub(crate) fn with_names(mut self, NameContext { user, project, change }: NameContext) -> Self {
-        if !user.is_empty() && self.policy.acts_for_all(&self.actor) {
-            self.names.user = user;
+    pub(crate) fn with_names(mut self, mut names: NameContext) -> Self {
+        if names.user.is_empty() || !self.policy.acts_for_all(&self.actor) {
+            names.user = self.names.user;
         }
-        if self.names.project.is_empty() {
-            self.names.project = project;
+        if !self.names.project.is_empty() {
+            names.project = self.names.project;
         }
-        self.names.change = change;
+        self.names = names;
         self
     }
 

@@ -1,7 +1,7 @@
 //! Handlers that find the job that wrote a file, and follow the inputs of a job back.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use api::job::origin::{FileWriter, OriginChain, OriginJob, OriginQuery, OriginSource, OriginSourceKind};
@@ -19,7 +19,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::handlers::blobs::content_id;
 use crate::lookup::{job_id, job_records};
 use crate::routes::{Right, Route};
-use crate::versions::describe::readable_job;
+use crate::versions::describe::{history_of, readable_job};
 use crate::writers::{IndexCoverage, SoughtFile, WriterIndex, WriterPreference};
 
 /// Time after which the answer says that the search goes on.
@@ -64,7 +64,10 @@ async fn of_file(
         coverage = index.update(WAIT, true).await?;
         writers = index.writers(&[SoughtFile { content, path: None }], WRITERS_MAX, &preferred).await?.concat();
     }
-    let chain = chain(&node, &index, writers.first().map(|writer| writer.job), coverage).await?;
+    let mut chain = chain(&node, &index, writers.first().map(|writer| writer.job), coverage).await?;
+    if writers.is_empty() {
+        chain.other_projects = projects_of_writers(&node, &index, content).await?;
+    }
     let writers = writers.into_iter().map(|it| FileWriter {
         job: it.job.to_string(),
         path: it.path,
@@ -72,6 +75,19 @@ async fn of_file(
         was_submitted: it.was_submitted,
     });
     Ok(Json(OriginChain { writers: writers.collect(), ..chain }))
+}
+
+async fn projects_of_writers(
+    node: &NodeHandle,
+    index: &WriterIndex,
+    content: ContentId,
+) -> Result<Vec<String>, ApiError> {
+    let found = index.writers(&[SoughtFile { content, path: None }], WRITERS_MAX, &WriterPreference::default()).await?;
+    let mut projects = BTreeSet::new();
+    for writer in found.concat() {
+        projects.extend(node.group(writer.job.group)?.and_then(|group| group.project().map(str::to_owned)));
+    }
+    Ok(projects.into_iter().collect())
 }
 
 pub(crate) async fn of_files(
@@ -121,6 +137,7 @@ async fn chain(
     }
     Ok(OriginChain {
         writers: Vec::new(),
+        other_projects: Vec::new(),
         jobs,
         is_searching: coverage == IndexCoverage::Growing,
         is_incomplete: coverage == IndexCoverage::Incomplete,
@@ -156,7 +173,12 @@ impl SourceSearch<'_> {
         command: &[String],
     ) -> Result<Vec<OriginSource>, ApiError> {
         let Some(bundle) = spec.bundle.filter(|_| rights::foreign::may_see_bundle(spec)) else { return Ok(Vec::new()) };
-        let mut files = match self.node.replication().fetch_manifest(bundle.manifest).await {
+        let node = &self.node;
+        let read = async {
+            rights::private::submitted(node, &spec.user, node.replication().fetch_manifest(bundle.manifest).await?)
+                .await
+        };
+        let mut files = match read.await {
             Ok(manifest) => manifest.files,
             Err(error) => {
                 rights::tell_caller(format!("the submitted files of job {id} were not followed: {error}"));
@@ -221,7 +243,7 @@ fn with_declared_sources(
     let mut declared = Vec::new();
     // A version that the caller cannot read has no hash.
     for link in job.read.iter().filter(|link| !link.hash.is_empty()) {
-        let history = node.versions().history(link.kind.into(), &link.name)?;
+        let Some(history) = history_of(node, link)? else { continue };
         let version = history.versions().iter().find(|version| version.label == link.label);
         let kind = if link.kind == AssetKind::Model { OriginSourceKind::Model } else { OriginSourceKind::Dataset };
         let maker = version.and_then(|version| version.job.parse::<JobId>().ok());

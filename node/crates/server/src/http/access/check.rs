@@ -179,7 +179,9 @@ impl Access {
             Level::Read => rights.policy.reads_all(&rights.actor),
             _ => !rights.policy.is_set_up(),
         };
-        let Some(name) = found.values.first().filter(|_| !needs_no_check) else { return Ok(()) };
+        // A bare name may be read on the shelf, but is written in the caller's project. Its handler checks that.
+        let is_checked_later = matches!(found.area, Area::Asset(_)) && found.level() == Level::Write;
+        let Some(name) = found.values.first().filter(|_| !needs_no_check && !is_checked_later) else { return Ok(()) };
         match self.project_of(found.area, name).await {
             Ok(Some(project)) => rights::require(&project, found.level()),
             Ok(None) => Ok(()),
