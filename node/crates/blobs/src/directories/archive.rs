@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use crate::directories::git_ignored::GitVariables;
 use crate::directories::private_files::{DiskPrivacy, ListedPath};
 use crate::directories::walk::{Rules, WalkedKind, walk};
 use crate::error::PackError;
@@ -30,7 +31,7 @@ pub struct Archived {
 ///
 /// # Errors
 /// [`PackError`] if `from` is not readable.
-pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> {
+pub fn archive(from: &Path, to: &Path, max: u64, user: &GitVariables) -> Result<Archived, PackError> {
     let mut archived = Archived::default();
     let mut odd = 0;
     let max = max.min(statvfs_free(to).unwrap_or(u64::MAX) / 2);
@@ -39,7 +40,7 @@ pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> 
         Ok(())
     })?;
     let real = fs::canonicalize(from).map_err(|source| PackError::Unreadable { path: from.to_owned(), source })?;
-    archived.privacy = DiskPrivacy::read(&real, &Vec::from_iter(all.iter().map(ListedPath::from)));
+    archived.privacy = DiskPrivacy::read(&real, user, &Vec::from_iter(all.iter().map(ListedPath::from)));
     for found in all {
         let written_ns = if let WalkedKind::File { stamp, .. } = found.kind { stamp.mtime_ns } else { 0 };
         archived.entries.push((found.path.clone(), written_ns));
@@ -96,7 +97,7 @@ mod tests {
         }
         fs::write(from.path().join(".fnodeignore"), "*.tmp\n").unwrap();
         symlink("b", from.path().join("link")).unwrap();
-        let archived = archive(from.path(), to.path(), 100).unwrap();
+        let archived = archive(from.path(), to.path(), 100, &GitVariables::default()).unwrap();
         assert_eq!((archived.files, archived.left_out), (4, 1), "{archived:?}");
         assert_eq!(fs::read(to.path().join("data/a")).unwrap().len(), 10);
         assert_eq!(fs::read_link(to.path().join("link")).unwrap(), Path::new("b"));

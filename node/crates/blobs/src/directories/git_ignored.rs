@@ -1,6 +1,7 @@
 //! Decides which paths of a list git ignores. The patterns come from a user's disk, or from the files of a stored bundle.
 
 use std::collections::HashMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -9,6 +10,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use proto::directory::is_in_repository;
 use proto::directory::private::PrivateFiles;
 use proto::model::blob::{os_path, path_text};
+use serde::{Deserialize, Serialize};
 
 /// The patterns that hold in one directory, the weakest first. Each has the length of the path of its own directory.
 #[derive(Clone, Default)]
@@ -100,7 +102,11 @@ pub(super) fn matching<'a>(
 }
 
 /// The `entries` of the directory `root` that git ignores, also if `root` is in no repository. It must be canonical.
-pub(super) fn on_disk<'a>(root: &Path, entries: impl Iterator<Item = (&'a str, bool)>) -> PrivateFiles {
+pub(super) fn on_disk<'a>(
+    root: &Path,
+    user: &GitVariables,
+    entries: impl Iterator<Item = (&'a str, bool)>,
+) -> PrivateFiles {
     let top = root.ancestors().find(|dir| dir.join(".git").exists()).unwrap_or(root);
     let start = root.strip_prefix(top).map(path_text).unwrap_or_default();
     let start = if start.is_empty() { start } else { start + "/" };
@@ -109,9 +115,7 @@ pub(super) fn on_disk<'a>(root: &Path, entries: impl Iterator<Item = (&'a str, b
         let repository = repository_of(&dir);
         let mut files = Vec::new();
         if directory.is_empty() {
-            files.extend(
-                repository.as_deref().and_then(own_excludes).or_else(ignore::gitignore::gitconfig_excludes_path),
-            );
+            files = user.exclude_files(top, repository.as_deref());
         }
         files.extend(repository.map(|repository| repository.join("info/exclude")));
         files.push(dir.join(".gitignore"));
@@ -129,15 +133,59 @@ fn repository_of(dir: &Path) -> Option<PathBuf> {
     Some(own.join(text_of(&own.join("commondir")).trim()))
 }
 
-/// The file that `core.excludesFile` names in the configuration of a repository.
-fn own_excludes(repository: &Path) -> Option<PathBuf> {
-    let config = text_of(&repository.join("config"));
-    let mut settings = config.lines().filter_map(|line| line.split_once('='));
-    let (_, value) = settings.rfind(|(key, _)| key.trim().eq_ignore_ascii_case("excludesfile"))?;
-    let value = value.trim().trim_matches('"');
-    match value.strip_prefix("~/") {
-        Some(below) => Some(std::env::home_dir()?.join(below)),
-        None => Some(repository.parent()?.join(value)),
+/// The variables with which git finds the settings of a user.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct GitVariables {
+    home: Option<PathBuf>,
+    config_home: Option<PathBuf>,
+    global_config: Option<PathBuf>,
+}
+
+impl GitVariables {
+    pub fn read(value_of: impl Fn(&str) -> Option<OsString>) -> Self {
+        let path = |name| value_of(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        Self { home: path("HOME"), config_home: path("XDG_CONFIG_HOME"), global_config: path("GIT_CONFIG_GLOBAL") }
+    }
+
+    #[must_use]
+    pub fn of_this_process() -> Self {
+        Self::read(|name| std::env::var_os(name))
+    }
+
+    /// The files that `core.excludesFile` names, or else the usual one. Git takes only one, so this may ignore more.
+    fn exclude_files(&self, top: &Path, repository: Option<&Path>) -> Vec<PathBuf> {
+        let settings = self.config_home.clone().or_else(|| Some(self.home.as_ref()?.join(".config")));
+        let configs = [
+            Some(PathBuf::from("/etc/gitconfig")),
+            settings.as_ref().map(|settings| settings.join("git/config")),
+            self.global_config.clone().or_else(|| Some(self.home.as_ref()?.join(".gitconfig"))),
+            repository.map(|repository| repository.join("config")),
+        ];
+        let mut files = Vec::new();
+        for config in configs.into_iter().flatten() {
+            let text = text_of(&config);
+            files.extend(self.paths_in(&text, "excludesfile", top));
+            for included in self.paths_in(&text, "path", config.parent().unwrap_or(top)) {
+                files.extend(self.paths_in(&text_of(&included), "excludesfile", top));
+            }
+        }
+        if files.is_empty() {
+            files.extend(settings.map(|settings| settings.join("git/ignore")));
+        }
+        files
+    }
+
+    /// The values of `key` in a configuration. Relative ones begin at `base`.
+    fn paths_in(&self, config: &str, key: &str, base: &Path) -> Vec<PathBuf> {
+        let mut paths = Vec::new();
+        for (name, value) in config.lines().filter_map(|line| line.split_once('=')) {
+            if name.trim().eq_ignore_ascii_case(key) {
+                let value = value.trim().trim_matches('"');
+                let in_home = value.strip_prefix("~/").zip(self.home.as_ref()).map(|(below, home)| home.join(below));
+                paths.push(in_home.unwrap_or_else(|| base.join(value)));
+            }
+        }
+        paths
     }
 }
 
@@ -166,8 +214,11 @@ mod tests {
         fs::write(top.path().join(".git/info/exclude"), "notes.txt\n").unwrap();
         fs::write(top.path().join(".gitignore"), "*.key\n/src/data/\n/top.txt\n").unwrap();
         fs::write(top.path().join("src/conf/.gitignore"), "!public.key\n/local.yaml\n").unwrap();
-        let paths = "a.key conf/local.yaml conf/own.key conf/public.key data/1 data/b/2 local.yaml notes.txt top.txt";
-        let ignored = on_disk(&top.path().join("src"), paths.split(' ').map(|path| (path, false)));
-        assert_eq!(Vec::from_iter(&ignored.paths), ["a.key", "conf/local.yaml", "conf/own.key", "data", "notes.txt"]);
+        fs::write(top.path().join(".gitconfig"), "[core]\n\texcludesFile = ~/ignored\n").unwrap();
+        fs::write(top.path().join("ignored"), "*.bak\n").unwrap();
+        let user = GitVariables::read(|name| (name == "HOME").then(|| top.path().into()));
+        let paths = "a.bak conf/local.yaml conf/own.key conf/public.key data/1 data/b/2 local.yaml notes.txt top.txt";
+        let ignored = on_disk(&top.path().join("src"), &user, paths.split(' ').map(|path| (path, false)));
+        assert_eq!(Vec::from_iter(&ignored.paths), ["a.bak", "conf/local.yaml", "conf/own.key", "data", "notes.txt"]);
     }
 }

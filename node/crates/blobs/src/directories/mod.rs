@@ -3,7 +3,7 @@
 pub(crate) mod archive;
 pub(crate) mod data;
 pub(crate) mod decoded;
-mod git_ignored;
+pub(crate) mod git_ignored;
 pub(crate) mod ignore_files;
 pub(crate) mod linked;
 pub(crate) mod links;

@@ -11,7 +11,7 @@ use proto::model::codec;
 use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
 
-use crate::directories::git_ignored;
+use crate::directories::git_ignored::{self, GitVariables};
 use crate::directories::walk::{WalkedEntry, WalkedKind};
 use crate::{BlobError, BlobStore};
 
@@ -44,8 +44,8 @@ impl From<&WalkedEntry> for ListedPath {
 
 impl DiskPrivacy {
     /// `root` must be canonical.
-    pub(super) fn read(root: &Path, entries: &[ListedPath]) -> Self {
-        let ignored = git_ignored::on_disk(root, entries.iter().map(|it| (it.path.as_str(), it.is_directory)));
+    pub(super) fn read(root: &Path, user: &GitVariables, entries: &[ListedPath]) -> Self {
+        let ignored = git_ignored::on_disk(root, user, entries.iter().map(|it| (it.path.as_str(), it.is_directory)));
         let mut found = Self { ignored, ..Self::default() };
         let mut directories = BTreeSet::new();
         for entry in entries {

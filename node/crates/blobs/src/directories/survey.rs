@@ -11,6 +11,7 @@ use proto::version::Pattern;
 use proto::{ByteSize, ContentId, Manifest};
 
 use crate::directories::data::Listing;
+use crate::directories::git_ignored::GitVariables;
 use crate::directories::links::{OutsideLinks, list};
 use crate::directories::manifests::{check_names, existing_directory};
 use crate::directories::private_files::{DiskPrivacy, ListedPath};
@@ -68,7 +69,7 @@ pub fn survey(
     let listing = Listing::of(dir.clone(), found, taken_ns)?;
     check_names(&listing.root, &listing.scan.manifest)?;
     std::thread::scope(|scope| {
-        let privacy = scope.spawn(move || DiskPrivacy::read(&dir, &paths));
+        let privacy = scope.spawn(move || DiskPrivacy::read(&dir, &GitVariables::of_this_process(), &paths));
         let surveyed = hash_all(listing, hash_start, cache, free, progress)?;
         let privacy = privacy.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         Ok(DirSurvey { privacy, ..surveyed })

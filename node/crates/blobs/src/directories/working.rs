@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use job_files::JobDirectory;
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles, is_closed};
 use proto::model::blob::FileKind;
 use proto::model::codec;
 use proto::version::is_within;
@@ -123,6 +125,7 @@ impl BlobStore {
         if !scan.unread.is_empty() {
             scan.cache.save(self, &saving.real)?;
         }
+        chosen.files.extend(saving.list_of_modes(&scan.found)?.map(|list| (list.path.clone(), list)));
         let mut outputs = saving.outputs;
         outputs.manifest.files = chosen.files.into_values().collect();
         outputs.total_bytes = outputs.manifest.total_bytes();
@@ -328,6 +331,30 @@ impl<'a> Saving<'a> {
         }
         found.retain(|entry| !made_again.contains(&entry.path));
         Ok((found, made_again))
+    }
+
+    /// The entry with the modes of what other accounts may not read. Without it, a key with the mode 600 would come back
+    /// as 644, and would no longer be private in the jobs that the user submits.
+    fn list_of_modes(&self, saved: &[WalkedEntry]) -> Result<Option<ManifestFile>, BlobError> {
+        let mut modes = BTreeMap::new();
+        for entry in saved {
+            if let WalkedKind::File { mode, .. } = entry.kind
+                && is_closed(mode, false)
+            {
+                modes.insert(entry.path.clone(), mode);
+            }
+        }
+        for directory in directory_sizes(saved).into_keys() {
+            let mode = self.dir.metadata(directory.as_ref()).map(|meta| meta.mode() & 0o777);
+            modes.extend(mode.ok().filter(|&mode| is_closed(mode, true)).map(|mode| (directory.to_owned(), mode)));
+        }
+        if modes.is_empty() {
+            return Ok(None);
+        }
+        let text = codec::to_text(&PrivateFiles { modes, ..PrivateFiles::default() });
+        let content = self.store.put_bytes(text.as_bytes())?;
+        let kind = FileKind::File { content, size: text.len() as u64, executable: false };
+        Ok(Some(ManifestFile { path: PRIVATE_FILE.to_owned(), kind }))
     }
 
     /// Stores the sorted `entries`. Those that cannot be read are skipped, and the manifest lacks them.

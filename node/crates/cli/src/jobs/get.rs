@@ -15,7 +15,7 @@ use super::find_job::find_job;
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
 use super::merge::Merge;
-use super::modes::Modes;
+pub(crate) use super::modes::Modes;
 use crate::args::GetArgs;
 use crate::client::restarts::RestartWait;
 use crate::client::{Client, query, segment};
@@ -178,7 +178,7 @@ async fn get_stored(
     is_quiet: bool,
 ) -> Result<Got, CliError> {
     let dest = destination(&outputs.job, args)?;
-    let modes = if args.submitted { Modes::default() } else { Modes::of(client, &outputs, args).await? };
+    let modes = Modes::of(client, &outputs, args).await?;
     outputs.files.retain(|file| !is_metadata_file(&file.path));
     outputs.total_bytes = outputs.files.iter().map(|file| file.size_bytes).sum();
     let aside = copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?;

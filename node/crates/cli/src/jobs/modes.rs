@@ -1,4 +1,5 @@
-//! Gives copied files the permissions that their job has given them. `merge.rs` does that for the submitted directory.
+//! Gives copied files the permissions that they were submitted with, or that their job has given them.
+//! `merge.rs` does that for the submitted directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
@@ -9,6 +10,7 @@ use api::blob::Outputs;
 use api::error::ErrorCode;
 use proto::checkpoint::moves::ancestors;
 use proto::directory::MODES_FILE;
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::model::blob::os_path;
 
 use crate::args::GetArgs;
@@ -20,11 +22,36 @@ const SET_GROUP: u32 = 0o2000;
 
 /// The content of [`MODES_FILE`].
 #[derive(Default)]
-pub(super) struct Modes(BTreeMap<String, u32>);
+pub(crate) struct Modes(BTreeMap<String, u32>);
 
 impl Modes {
-    /// Empty if the job has left no unusual permissions.
+    /// Empty if no file has unusual permissions.
     pub(super) async fn of(client: &mut Client, outputs: &Outputs, args: &GetArgs) -> Result<Self, CliError> {
+        let (job, mut all) = (segment(&outputs.job), Self::default());
+        if args.submitted || args.whole || !args.paths.is_empty() {
+            all = Self::of_private_files(client, &format!("/jobs/{job}/bundle/{PRIVATE_FILE}")).await?;
+        }
+        if !args.submitted {
+            // The outputs of a script that was started by hand have such a list.
+            all.0.extend(Self::of_private_files(client, &format!("/jobs/{job}/files/{PRIVATE_FILE}")).await?.0);
+            all.0.extend(Self::of_results(client, outputs, args).await?.0);
+        }
+        Ok(all)
+    }
+
+    /// The modes in the list of private files at `route`. Only their user gets it.
+    pub(crate) async fn of_private_files(client: &mut Client, route: &str) -> Result<Self, CliError> {
+        match client.get_bytes(route).await {
+            Ok(text) => Ok(Self(serde_json::from_slice::<PrivateFiles>(&text).unwrap_or_default().modes)),
+            // The outputs may outlive the submitted files.
+            Err(error) if error.has_code(ErrorCode::NotFound) || error.has_code(ErrorCode::Unreachable) => {
+                Ok(Self::default())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn of_results(client: &mut Client, outputs: &Outputs, args: &GetArgs) -> Result<Self, CliError> {
         let route = match outputs.files.iter().find(|file| file.path == MODES_FILE) {
             Some(file) => format!("/blobs/{}", segment(&file.content)),
             // The list of one attempt is complete. That of the job leaves the file out.
@@ -40,7 +67,7 @@ impl Modes {
     }
 
     /// Changes only the `copied` files in `dest` and their directories, and follows no link.
-    pub(super) fn apply(&self, dest: &Path, copied: &Outputs, conflicts: &[String]) {
+    pub(crate) fn apply(&self, dest: &Path, copied: &Outputs, conflicts: &[String]) {
         let Some(root) = dest.canonicalize().ok().filter(|_| !self.0.is_empty()) else { return };
         let paths = copied.files.iter().map(|file| file.path.as_str());
         let known: BTreeSet<&str> = paths.flat_map(|path| ancestors(path).chain([path])).collect();

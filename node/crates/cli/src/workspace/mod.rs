@@ -13,6 +13,7 @@ use api::workspace::{
     WorkspaceStatus, Workspaces,
 };
 use proto::ByteSize;
+use proto::directory::private::PRIVATE_FILE;
 use proto::workspace::{DISK_FULL, SAVE_FAILED};
 
 use super::args::{LogsArgs, WorkspaceCommand};
@@ -184,9 +185,14 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
             files => break files?,
         }
     };
-    files.files.retain(|file| !file.path.starts_with(".venv/"));
+    let modes = match files.files.iter().find(|file| file.path == PRIVATE_FILE) {
+        Some(list) => get::Modes::of_private_files(&mut client, &format!("/blobs/{}", list.content)).await?,
+        None => get::Modes::default(),
+    };
+    files.files.retain(|file| !file.path.starts_with(".venv/") && file.path != PRIVATE_FILE);
     files.total_bytes = files.files.iter().map(|file| file.size_bytes).sum();
     get::copy(&mut client, &files, get::WantedFiles::default(), &to, output.is_json()).await?.move_to(&to)?;
+    modes.apply(&to, &files, &[]);
     let (count, size, dir) = (files.files.len(), ByteSize(files.total_bytes), to.display().to_string());
     let got = serde_json::json!({ "workspace": name, "dir": dir, "files": count, "total_bytes": size.0 });
     output.finish(&got, |_| format!("copied {}, {size} of workspace {name} to {dir}", counted(count, "file")))

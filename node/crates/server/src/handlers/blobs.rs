@@ -10,6 +10,7 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{Response, Sse};
 use futures::future::Either;
 use futures::{Stream, StreamExt as _};
+use proto::directory::private::PRIVATE_FILE;
 use proto::history::record::{GroupRecord, JobRecord};
 use proto::model::job::BundleRef;
 use proto::results::FileList;
@@ -249,7 +250,14 @@ pub(crate) async fn bundle_content(
 }
 
 async fn file_content(node: &NodeHandle, id: &str, path: &str, is_output: bool) -> Result<Response, ApiError> {
-    let (job, _, manifest) = manifest_of(node, id, is_output).await?;
+    let (job, bundle, mut manifest) = manifest_of(node, id, is_output).await?;
+    // No list has this file. Its user needs it for the modes of the copies.
+    if let Some(bundle) = bundle.filter(|_| path == PRIVATE_FILE) {
+        let spec = spec_of(job, &job_records(node, job).await?.0)?;
+        if private::sees_files_of(&spec.user) && (!is_output || spec.external_process.is_some()) {
+            manifest = node.replication().fetch_manifest(bundle.manifest).await?;
+        }
+    }
     let kind = manifest.files.into_iter().find(|file| file.path == path).map(|file| file.kind);
     let Some(proto::model::blob::FileKind::File { content, size, .. }) = kind else {
         return Err(ErrorBody::not_found(format!("job {job} has no file {path:?}"), "see the list of its files").into());

@@ -187,7 +187,6 @@ pub(crate) async fn files(
         return Err(ErrorBody::new(ErrorCode::Busy, message, "repeat the request").into());
     }
     let manifest = node.replication().fetch_manifest(id).await?;
-    let manifest = rights::private::submitted(&node, &stored.workspace.user, manifest).await?;
     rights::private::allow_listed(&node, &manifest).await?;
     Ok(Json(Outputs {
         job: stored.workspace.job.to_string(),

@@ -11,7 +11,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write as _};
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -23,7 +24,7 @@ use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::spawn;
-use blobs::{Archived, archive};
+use blobs::{Archived, GitVariables, archive};
 use exec::process;
 use exec::protocol::ProcessId;
 use local::selection::shared;
@@ -33,6 +34,8 @@ use proto::model::codec;
 
 /// Name of the script's pipe. It is beside its track file.
 const END_PIPE: &str = "end";
+/// Name of the file with the script's [`GitVariables`], which may differ from those of the node. It is there, too.
+const GIT_VARIABLES: &str = ".fnode-git-variables";
 /// Maximum size of the files that are stored from the script's directory. Larger ones are usually data sets, not
 /// results.
 const ARCHIVE_MAX_BYTES: u64 = 1 << 30;
@@ -49,6 +52,20 @@ const UNKNOWN: u8 = 1;
 /// The pipe exists only while this program waits.
 pub fn end_pipe(track: &Path) -> PathBuf {
     track.with_file_name(END_PIPE)
+}
+
+/// Notes where the user of the script `pid` has the settings of git. They say which of its files are private.
+///
+/// # Errors
+/// The process has ended, or the disk is full.
+pub fn note_git_variables(track: &Path, pid: u32) -> io::Result<()> {
+    let variables = std::fs::read(format!("/proc/{pid}/environ"))?;
+    let user = GitVariables::read(|name| {
+        let mut all = variables.split(|&byte| byte == 0);
+        let value = all.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+        Some(OsString::from_vec(value.to_vec()))
+    });
+    job_files::append_to(&track.with_file_name(GIT_VARIABLES), 0o644)?.write_all(codec::to_text(&user).as_bytes())
 }
 
 /// The main function of `fnode wait-for-process`.
@@ -140,7 +157,9 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
     let (directory, list_file) = (&directory.canonicalize()?, job_dir.join(PRIVATE_FILE));
     // While the list is invalid, all files are private.
     std::fs::write(&list_file, "")?;
-    let archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES)?;
+    let noted = std::fs::read_to_string(job_dir.with_file_name(GIT_VARIABLES)).ok();
+    let user = noted.and_then(|text| codec::from_text(&text)).unwrap_or_else(GitVariables::of_this_process);
+    let archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES, &user)?;
     if archived.left_out > 0 {
         println!(
             "fnode: {} files in {} are not stored, because they are too large or cannot be read",
@@ -168,8 +187,7 @@ fn private_files(directory: &Path, archived: &Archived, started_ns: i64) -> Resu
     let has_ignored = archived.privacy.has_ignored();
     let tracked = if has_ignored { shared::tracked_despite_patterns(directory) } else { BTreeSet::new() };
     let paths = archived.entries.iter().map(|(path, _)| path.as_str());
-    let list = archived.privacy.list(paths, &tracked, |path| written.contains(path) || is_shared(path));
-    Ok(list.map(|list| PrivateFiles { paths: list.paths, ..PrivateFiles::default() }))
+    Ok(archived.privacy.list(paths, &tracked, |path| written.contains(path) || is_shared(path)))
 }
 
 /// A time does not tell who has written a file, and a user may edit `.env` while the script runs.

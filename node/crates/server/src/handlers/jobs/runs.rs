@@ -48,6 +48,9 @@ pub(crate) async fn begin(
     spawn::task(async move { handle.submit(Some(group), spec).await });
     let attempt = placed(&node, JobId::only(group)).await?;
     let track = tracking::track_path(node.home(), attempt);
+    if let Err(error) = external_process::note_git_variables(&track, request.pid) {
+        tracing::debug!(%error, "the node's own settings of git count for a script");
+    }
     Ok(Json(RunResponse {
         job: group.to_string(),
         end_pipe: external_process::end_pipe(&track).display().to_string(),
