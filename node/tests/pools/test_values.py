@@ -1,7 +1,8 @@
 """The values of a pool's variables travel only with its ticket. The providers are mocks that note what they get."""
 
-from node.tests.pools.pool_case import PoolCase
 from testing.lab import until
+
+from node.tests.pools.pool_case import PoolCase
 
 VALUE = "made-up\nexport it's"
 NOTE = 'echo "$*" >> "$NOTED/public"'

@@ -28,7 +28,7 @@ pub struct CacheEntryInfo {
     pub made_unix_ms: u64,
     /// Time at which the result expires, in milliseconds since 1970. `null`: never.
     pub expires_unix_ms: Option<u64>,
-    /// BLAKE3 hash of the result.
+    /// BLAKE3 hash of the result. Empty for the stages that a job of another user has sent to its parts.
     pub content: String,
     /// Whether the result is on the answering node, so that programs there load it without the network.
     pub is_here: bool,

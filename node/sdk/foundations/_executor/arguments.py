@@ -108,6 +108,8 @@ class ArgumentStore:
         with open(os.path.join(folder, "id"), "w") as file:
             file.write(os.urandom(16).hex())
         request = {"bundle": self._bundle(folder), "project": self._project, "description": _DESCRIPTION}
+        # Only the jobs of this user can read the version.
+        request["user"] = os.environ.get("FNODE_USER") or os.environ.get("FOUNDATIONS_USER") or ""
         # A name remembers its removed versions, so each day has a new one.
         name = self._prefix + time.strftime("-%Y%m%d")
         added = _retry(lambda: client.request("POST", f"/datasets/{name}/versions", request))

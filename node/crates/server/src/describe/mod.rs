@@ -447,7 +447,10 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.intact_outputs());
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
-        env: spec.shown_variables().into_iter().filter(|(name, _)| name != api::submit::CHOICES).collect(),
+        env: rights::private::hide_function(spec.shown_variables(), &spec.user)
+            .into_iter()
+            .filter(|(name, _)| name != api::submit::CHOICES)
+            .collect(),
         after: after(spec),
         artifacts: Vec::new(),
         bundle: spec.bundle.map(bundle),

@@ -31,6 +31,9 @@ const LIMIT_MAX: usize = 10_000;
 /// Maximum number of simultaneous removals. They share disk commits.
 const PURGES_MAX: usize = 64;
 
+/// Under this name, a job sends its stages to its parts, with their globals and arguments.
+const GRAPH_OF_STAGES: &str = "a graph of stages";
+
 /// Number of reused jobs that the statistics name.
 const REUSED_LISTED: usize = 50;
 
@@ -267,6 +270,7 @@ async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
 
 fn entry_info(entry: &Cached, names: &Names) -> CacheEntryInfo {
     let note = &entry.note;
+    let is_private = note.function == GRAPH_OF_STAGES && !crate::auth::rights::private::sees_files_of(&note.user);
     CacheEntryInfo {
         key: entry.key.to_string(),
         function: note.function.clone(),
@@ -277,7 +281,7 @@ fn entry_info(entry: &Cached, names: &Names) -> CacheEntryInfo {
         took_ms: note.took_ms,
         made_unix_ms: note.made_unix_ms,
         expires_unix_ms: note.expires_unix_ms,
-        content: note.content.to_string(),
+        content: if is_private { String::new() } else { note.content.to_string() },
         is_here: entry.is_here,
         is_kept: entry.is_kept,
     }

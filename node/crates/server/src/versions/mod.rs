@@ -158,6 +158,9 @@ impl Found {
         let shown = Reference { name: series.full_name().seen_from(own), ..reference.clone() };
         let version = select(kind, &shown, &history)?;
         let version = own_version(&history, &reference.selector).unwrap_or(version).clone();
+        if purpose == Purpose::Read {
+            rights::private::require_own_arguments(&series.key, &version)?;
+        }
         Ok(Self { kind, name: series.key, project: series.asset.project, history, version })
     }
 

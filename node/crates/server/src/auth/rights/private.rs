@@ -3,13 +3,15 @@
 //!
 //! An admin sees private files only while acting for their user, as with `FNODE_USER`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use api::error::{ErrorBody, ErrorCode};
 use daemon::{NodeError, NodeHandle, private_files};
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::model::blob::FileKind;
 use proto::model::codec::to_text;
+use proto::version::Version;
+use proto::version::series::bare_name;
 use proto::{ContentId, GroupSpec, Manifest, ManifestFile};
 
 use super::{current, may_name, to_check};
@@ -206,6 +208,42 @@ pub async fn require_files_of(node: &NodeHandle, earlier: &GroupSpec, user: &str
     let Some(bundle) = earlier.bundle.filter(|_| earlier.user != user) else { return Ok(()) };
     node.private_hashes().add_manifest(bundle.manifest, &earlier.user);
     if may_have(node, user, bundle.manifest).await? { Ok(()) } else { Err(refusal()) }
+}
+
+/// The Python package sends a small function in one of these variables, with its globals and arguments.
+const FUNCTION_VARIABLES: [&str; 2] = ["FOUNDATIONS_FUNCTION", "FOUNDATIONS_CALLS"];
+
+/// Removes the sent function from the `variables` of a job of `user`, unless the caller is that user.
+pub(crate) fn hide_function(mut variables: BTreeMap<String, String>, user: &str) -> BTreeMap<String, String> {
+    if !sees_files_of(user) {
+        variables.retain(|name, _| !FUNCTION_VARIABLES.contains(&name.as_str()));
+    }
+    variables
+}
+
+/// Fails if `spec`, which is a copy of work of `owner`, would give a sent function to another user.
+pub(crate) fn require_own_function(spec: &GroupSpec, owner: &str) -> Result<(), ApiError> {
+    if spec.user == owner || !FUNCTION_VARIABLES.iter().any(|name| spec.env.contains_key(*name)) {
+        return Ok(());
+    }
+    let message = format!("this work runs a function whose globals and arguments are private to {owner}");
+    Err(ErrorBody::new(ErrorCode::Forbidden, message, "run the script that has sent it").into())
+}
+
+/// Whether the dataset with this key has the large arguments of an executor. Its name is `executor-HASH-DAY`.
+pub(crate) fn has_arguments(key: &str) -> bool {
+    let is_part = |part: &str| part.len() == 8 && proto::image::is_hex(part);
+    let parts = bare_name(key).strip_prefix("executor-").and_then(|rest| rest.split_once('-'));
+    parts.is_some_and(|(hash, day)| is_part(hash) && is_part(day))
+}
+
+/// Fails if a version has the arguments of another user's executor.
+pub(crate) fn require_own_arguments(key: &str, version: &Version) -> Result<(), ApiError> {
+    if !has_arguments(key) || sees_files_of(&version.user) {
+        return Ok(());
+    }
+    let message = format!("the arguments of these calls are private to {}", version.user);
+    Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user for them").into())
 }
 
 pub(crate) fn refusal() -> ApiError {

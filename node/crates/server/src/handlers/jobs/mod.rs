@@ -399,6 +399,7 @@ async fn details(
     if let Some(submitted) = &group.submitted {
         let mut spec = crate::trial_spec::spec_to_repeat(node, id, (&submitted.spec, group), job)?;
         spec.options.job_inputs = Some(proto::pipeline::job_inputs(&spec));
+        spec.env = crate::auth::rights::private::hide_function(spec.env, &spec.user);
         let options = api::options::Options::of(&api::submit::SubmitRequest::of_spec(&spec));
         details.options = options.words();
         // A script that was only tracked has no bundle, but needs its files.

@@ -11,6 +11,7 @@ use super::members::each_member;
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
+use crate::auth::rights::private::require_own_function;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::repeats;
@@ -150,6 +151,7 @@ pub(crate) async fn rerun(
     versions::check_repeatable(&node, &spec).await?;
     submission::work::adopt(&node, &caller, &mut spec).await?;
     spec.user = acting_user::of_request(&caller).await?;
+    require_own_function(&spec, &submitted.spec.user)?;
     let mut response = accept(&node, repeats::request_id(), spec, &view, &names).await?;
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
@@ -284,6 +286,7 @@ pub(crate) async fn part(
     let near = node.cache().near(request.reads()?).await?;
     let mut spec = request.to_spec(id, &spec_of_trial(&node, id, &submitted.spec)?, near)?;
     submission::work::adopt(&node, &caller, &mut spec).await?;
+    require_own_function(&spec, &submitted.spec.user)?;
     if let Some(bundle) = spec.bundle {
         bundle_of(&node, &bundle.manifest.to_string()).await?;
     }
