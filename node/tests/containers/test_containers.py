@@ -21,7 +21,22 @@ NOBODY = 65534
 
 @pytest.mark.variant
 class RootPodman(Scenarios, unittest.TestCase):
-    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace", "sessions", "ranks"]
+    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace", "sessions", "ranks", "colleague"]
+
+    def test_a_later_build_of_a_colleague_in_the_same_engine_does_not_replace_an_image(self):
+        def build(archive):
+            self.call("podman", "load", "--input", archive)
+            self.call("podman", "tag", "localhost/tiny:1", "train:1")
+
+        def version(user, project, image="train:1"):
+            words = ["submit", "--project", project, "--no-bundle", "--image", image, "--wait", "--", "cat", "/www/version"]
+            return self.fnode("logs", self.json(*words, FNODE_USER=user)["id"]).strip()
+
+        build("1.tar")
+        self.assertEqual(version("ada", "birds"), "1")
+        build("2.tar")
+        self.assertEqual([version("bob", "loans"), version("ada", "birds")], ["2", "1"])
+        self.assertEqual(version("bob", "loans", "birds/train:1"), "1")
 
 
 class RootlessPodman(Scenarios, unittest.TestCase):

@@ -77,7 +77,7 @@ class ImageIds(container_cases.Scenarios, unittest.TestCase):
 
     def test_builds_in_two_time_zones_are_compared_in_utc(self):
         file = self.write_image("zones:1", b"stored", created="2026-01-01T12:00:00.5+02:00")
-        self.fnode("image", "add", "zones:1", "--file", file, node="desk")
+        self.fnode("image", "add", "default/zones:1", "--file", file, node="desk")
         until(lambda: "zones:1" in self.fnode("image", "list"))
         self.load("zones:1", b"earlier", created="2026-01-01T18:00:00+09:00")
         self.assertEqual(self.output(self.submit_with("zones:1")), "stored")
