@@ -228,7 +228,7 @@ class Machines(unittest.TestCase):
 
     def test_a_personal_token_from_another_machine_needs_tls(self):
         lab = Lab.of(self, network=True)
-        lab.start("a")
+        lab.start("a", config="gateway_tls = false")
         local, key = self.serve(lab, "chat"), lab.run("a", "token", "create", "key").strip()
         curl = ["curl", "-sS", "--noproxy", "*", "-H", f"Authorization: Bearer {key}"]
         remote = local.replace("127.0.0.1", lab.network.address("a"))

@@ -16,6 +16,7 @@ MISSING = object()
 
 
 def ask(nodes, node, question):
+    question = in_context(question)
     if question.startswith("fnode "):
         try:
             return nodes.json(node, *question.split()[1:])
@@ -27,6 +28,15 @@ def ask(nodes, node, question):
     except ValueError:
         content = body.decode() if len(body) < 1000 and body.isascii() else hashlib.sha256(body).hexdigest()
     return content if status == 200 else {"status": status, "refused": content}
+
+
+def in_context(question):
+    """Adds what the releases up to 0.6.0 did not need: the user of private files, and the project of a name."""
+    if "#" in question or question.startswith("fnode "):
+        return question
+    if question.startswith(("/blobs/", "/workspaces/")) or "/bundle" in question:
+        return f"{question}#user=owner"
+    return f"{question}#project=project" if question.startswith("/models/classifier") else question
 
 
 def is_refusal(answer):
