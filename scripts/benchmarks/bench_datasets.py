@@ -36,7 +36,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
                 "-c",
                 "find -L data -type f | wc -l",
             ]
-            for task, words in (("add", ["dataset", "add", "data", data]), ("first job", job), ("second job", job)):
+            for task, words in (("add", ["dataset", "add", "p/data", data]), ("first job", job), ("second job", job)):
                 began = time.perf_counter()
                 printed = lab.run("n0", *words, timeout=PATIENCE_S)
                 yield Figure(f"{count:,} files: {task}", duration(time.perf_counter() - began))
@@ -46,6 +46,6 @@ def measure(bench: Bench) -> Iterator[Figure]:
             if count == FILES_MAX:
                 (data / "one more").touch()
                 began = time.perf_counter()
-                if "more than" not in lab.call("n0", "dataset", "add", "data", data, timeout=PATIENCE_S).stderr:
+                if "more than" not in lab.call("n0", "dataset", "add", "p/data", data, timeout=PATIENCE_S).stderr:
                     raise Failed("one more file was not refused")
                 yield Figure("refusal of one more file", duration(time.perf_counter() - began))

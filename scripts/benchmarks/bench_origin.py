@@ -16,12 +16,12 @@ def measure(bench: Bench) -> Iterator[Figure]:
     """Each job of an array writes three files. A last job makes another file from one of them."""
     count = bench.size(100_000, 100)
     with bench.lab(1) as lab:
-        array = "--no-bundle", "--name", "many", "--array", f"1-{count}", "--wait"
+        array = "--no-bundle", "--project=project", "--name", "many", "--array", f"1-{count}", "--wait"
         lab.run("n0", "submit", *array, "--", "sh", "-c", WRITES, timeout=TIMEOUT_S)
         project = lab.base / "project"
         lab.run("n0", "job", "get", f"many/{count // 2}", "model", "--to", project)
         lab.run("n0", "run", "--name", "last", "--", "sh", "-c", "cat model model > tuned", cwd=project)
-        origin = partial(lab.json, "n0", "job", "origin", project / "tuned", timeout=TIMEOUT_S)
+        origin = partial(lab.json, "n0", "job", "origin", "--project=project", project / "tuned", timeout=TIMEOUT_S)
         show = partial(lab.json, "n0", "job", "show", lab.json("n0", "job", "show", "last")["id"])
         before_mib = status_mib(lab.api("n0")["pid"], "VmRSS")
         first = seconds(origin)

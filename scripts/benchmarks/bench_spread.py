@@ -98,7 +98,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
         (lab.shared / "train.py").touch()
         (lab.base / "data").mkdir()
         (lab.base / "data/data.bin").write_bytes(os.urandom(mib << 20))
-        lab.run("n0", "dataset", "add", "data", lab.base / "data")
+        lab.run("n0", "dataset", "add", "default/data", lab.base / "data")
         for node in lab.nodes:
             lab.network.limit(node, MBIT)
         task = f"a dataset of {mib} MiB to {nodes} nodes at once, over links of {MBIT} Mbit/s"

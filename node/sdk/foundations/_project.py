@@ -62,9 +62,9 @@ def of_list(given: str | None) -> str:
 
 
 @contextmanager
-def storing(name: str, source: str, directory: str) -> Iterator[None]:
+def storing(name: str, source: str, directory: str | None) -> Iterator[None]:
     """Lets the node check that the requests in this block may store the work of `directory` in a project."""
-    repository = None if source == "job" else Repository.around(directory)
+    repository = None if source == "job" or directory is None else Repository.around(directory)
     marks = [] if repository is None else repository.marks()
     printable = [mark for mark in marks if mark.isprintable()]
     before = _destination.set({"destination": name, "source": source, "repository": "\n".join(printable)})

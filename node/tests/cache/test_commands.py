@@ -29,7 +29,7 @@ class Jobs(CommandCase):
     @pytest.mark.gate
     def test_a_colleague_gets_all_results_while_no_node_takes_jobs(self):
         self.ada.write("data/rows.csv", "1,2")
-        self.ada.run("dataset", "add", "rows", "data")
+        self.ada.run("dataset", "add", "default/rows", "data")
         first = self.runs_because("the cache has no result", self.ada, "--dataset=rows")
         expected = self.results(self.ada, first)
         self.assertEqual((len(expected["files"]), len(expected["curve"])), (2, 3), expected)
@@ -49,7 +49,7 @@ class Jobs(CommandCase):
     def test_random_changes_give_the_results_of_jobs_without_the_cache(self):
         for version in (0, 1):
             self.ada.write("data/a.csv", str(version)), self.ada.write("data/b.csv", "b")
-            self.ada.run("dataset", "add", "rows", "data"), self.ada.run("model", "add", "net", "data")
+            self.ada.run("dataset", "add", "default/rows", "data"), self.ada.run("model", "add", "default/net", "data")
         inputs = [
             self.ended(self.ada, self.ada.json("submit", "--no-bundle", "--", "sh", "-c", f"echo {it} >n")["id"])["id"]
             for it in "01"
@@ -255,7 +255,7 @@ class Jobs(CommandCase):
     def test_a_schedule_runs_when_its_data_has_changed(self):
         for number, rows in enumerate("112"):
             self.ada.write("data/rows.csv", rows)
-            self.ada.run("dataset", "add", "rows", "data")
+            self.ada.run("dataset", "add", "default/rows", "data")
             if number == 0:
                 options = ["--name=nightly", "--cache", "--dataset=rows", "--files=work.py"]
                 self.ada.run("schedule", "add", "@yearly", *options, "p", "--", "python3", "work.py")

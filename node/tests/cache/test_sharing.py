@@ -84,7 +84,7 @@ class Sharing(unittest.TestCase):
         ada, bob = self.start(VERSIONS)
         for text in ("v1", "v2"):
             ada.write("../rows/a", text)
-            self.lab.run("ada", "dataset", "add", "rows", ada.home / "rows")
+            self.lab.run("ada", "dataset", "add", "default/rows", ada.home / "rows")
             self.assertEqual(ada.run("main.py", "all").stdout.split(), [text] * 4)
         job = self.submit(bob)
         self.assertIn("rows reused: the result of ada", self.lab.run("bob", "cache", "why", job))
@@ -98,7 +98,7 @@ class Sharing(unittest.TestCase):
         ada, bob = self.start(f"import os\nprint({copy}.run((), {{}}).hit, open('all').read())")
         for text in ("v1", "v2"):
             ada.write("../rows/a", text)
-            self.lab.run("ada", "dataset", "add", "rows", ada.home / "rows")
+            self.lab.run("ada", "dataset", "add", "default/rows", ada.home / "rows")
             for person in (ada, bob):
                 log = self.lab.run(person.name, "logs", self.submit(person, "--dataset", "rows"))
                 self.assertIn(f"{person is bob} {text}", log)

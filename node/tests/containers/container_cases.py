@@ -116,7 +116,7 @@ class Scenarios:
             cls.skip_if_engine_fails()
             raise AssertionError(engine)
         cls.start("desk", cls.fnode("invite").split()[-1])
-        cls.fnode("image", "add", "tiny:1", "--file", "1.tar", node="desk")
+        cls.fnode("image", "add", "default/tiny:1", "--file", "1.tar", node="desk")
 
     @classmethod
     def start_engine(cls):
@@ -258,7 +258,7 @@ class Scenarios:
         (self.dir / "code").mkdir()
         (self.dir / "code/train.py").write_text(TRACKED)
         (self.dir / "numbers.txt").write_text("1 2")
-        self.fnode("dataset", "add", "numbers", "numbers.txt")
+        self.fnode("dataset", "add", "default/numbers", "numbers.txt")
         self.fnode("secret", "set", "SSH_KEY", stdin="first\nsecond")
         has_python = os.path.exists("/usr/bin/python3")
         script = 'echo errors >&2; exec 2>&1; echo "$ENTERED $SSH_KEY $DOCKER_HOST"\n'
@@ -289,7 +289,7 @@ class Scenarios:
     @pytest.mark.gate
     def test_a_job_without_its_files_stays_in_the_directory_of_its_image(self):
         (self.dir / "app.tar").write_bytes(image(b"app", WorkingDir="/www"))
-        self.fnode("image", "add", "app:1", "--file", "app.tar")
+        self.fnode("image", "add", "default/app:1", "--file", "app.tar")
         (self.dir / "given").mkdir()
         (self.dir / "given/version").write_text("given")
 
@@ -374,13 +374,13 @@ class Scenarios:
     def test_a_service_listens_on_its_own_port_and_gets_a_new_image(self):
         self.fnode("service", "start", "web", "--image", "tiny:1", "--port", "80", node="desk")
         self.assertEqual(self.fnode("service", "call", "web", "/version", node="desk").strip(), "1")
-        self.fnode("image", "add", "tiny:2", "--file", "2.tar")
-        self.assertIn("uses image", self.fnode("image", "remove", "tiny:1", code=1))
+        self.fnode("image", "add", "default/tiny:2", "--file", "2.tar")
+        self.assertIn("uses image", self.fnode("image", "remove", "default/tiny:1", code=1))
         self.fnode("service", "update", "web", "--image", "tiny:2")
         self.assertEqual(self.fnode("service", "call", "web", "/version").strip(), "2")
         self.fnode("service", "remove", "web")
         self.assert_no_container()
-        until(lambda: self.call(*self.lab.command("worker"), "image", "remove", "tiny:2").returncode == 0)
+        until(lambda: self.call(*self.lab.command("worker"), "image", "remove", "default/tiny:2").returncode == 0)
         until(lambda: len(list(self.lab.home("worker").glob("images/*"))) == 1)
 
     def test_a_service_gets_no_answers_from_outside_its_container(self):

@@ -98,7 +98,7 @@ class Copies(StorageCase):
             head -c 40003 /dev/urandom > out; head -c 50004 /dev/urandom > $FNODE_CHECKPOINT_DIR/state; yes | head -c 60006"""
         self.lab.run("first", "submit", "--retries", "1", "--wait", "--", "sh", "-c", script, cwd=self.project)
         (self.lab.base / "rows").write_bytes(os.urandom(2_000_007))
-        self.lab.run("first", "dataset", "add", "rows", self.lab.base / "rows")
+        self.lab.run("first", "dataset", "add", "default/rows", self.lab.base / "rows")
         self.lab.run("first", "secret", "set", "TOKEN", input="PASSPHRASE7")
         self.join("a")
         self.join("b")
@@ -110,7 +110,7 @@ class Copies(StorageCase):
 
         self.lose("b")
         removed = self.ok("node", "remove", "b", "--yes")
-        self.assertTrue("dataset rows@v1" in removed and "secret TOKEN" in removed, removed)
+        self.assertTrue("dataset default/rows@v1" in removed and "secret TOKEN" in removed, removed)
         self.join("c")
         self.safe()
         self.assertEqual([self.holders(size) for size in sizes], [["a", "c"]] * len(sizes))

@@ -59,7 +59,7 @@ class Downloads(HubCase):
     def test_all_calls_of_the_client_find_the_model_and_other_repositories_still_work(self):
         commit, _ = self.push(revision="v1")
         self.hub.push("lab/other", {"config.json": b"{}"})
-        self.ada.run("model", "add", "tagged", self.address + "@v1")
+        self.ada.run("model", "add", "client/tagged", self.address + "@v1")
         self.hub.requests.clear()
         self.ada.write("client/main.py", CLIENT)
         command = "python3", "main.py", self.repository, commit

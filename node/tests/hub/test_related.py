@@ -50,7 +50,7 @@ class Related(HubCase):
     def test_a_variant_comes_from_the_commit_of_the_job(self):
         files = {"model.safetensors": b"full", "model.fp16.safetensors": b"half" * 999, "pytorch_model.bin": b"old"}
         self.hub.push(self.repository, files)
-        self.ada.run("model", "add", "images", self.address)
+        self.ada.run("model", "add", "p/images", self.address)
         self.hub.push(self.repository, dict.fromkeys(files, b"moved"))
         self.ada.write("p/main.py", VARIANTS)
         for options in [], ["--warm"], ["--warm"]:

@@ -99,6 +99,7 @@ class Jobs(Case):
         self.assertEqual([(it.info.run_id, it.info.user_id) for it in self.a.search_runs([other])], [(run, "ada")])
 
     def test_a_job_is_listed_in_its_experiment_and_under_both_names(self):
+        self.a.create_experiment("solo")
         run = self.submit("import mlflow\nmlflow.set_experiment('solo')\nmlflow.start_run(run_name='new')", "--name=old")
         for query in ("solo", "solo&sort=name", "solo&name=old", "solo&name=new", self.name):
             jobs = self.lab.get("a", f"jobs?project={query}").json()["jobs"]

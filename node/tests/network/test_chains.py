@@ -35,7 +35,7 @@ class Chains(unittest.TestCase):
         for number, content in enumerate(contents):
             self.ada.write(f"images/{number:03}", "").write_bytes(content)
         self.sum = hashlib.sha256(b"".join(contents)).hexdigest()
-        self.ada.run("dataset", "add", "images", "images")
+        self.ada.run("dataset", "add", "default/images", "images")
         for node in RECEIVERS:
             lab.start(node, "--cpus", "2")
         lab.meet()

@@ -169,4 +169,5 @@ class Clones(Case):
         self.ada.write("branch/fnode.toml", 'project = "clinic"')
         self.assertEqual(self.of_command("branch/src"), "clinic")
         self.repository("unrelated")
+        self.ada.run("dataset", "add", "clinic/more", __file__, cwd="unrelated")
         self.assertEqual(self.of_command("unrelated"), "unrelated")

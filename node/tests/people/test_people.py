@@ -232,8 +232,8 @@ class TwoNodes(Lab):
         """A member uses files of the closed project in an open one, in every way."""
         ada = {"who": "ada"}
         self.ok("PUT", f"/api/2.0/mlflow-artifacts/artifacts/1/{run}/artifacts/m/weights", MARK, **ada)
-        dataset = self.get("/datasets/zebra")["version"]["hash"]
-        inputs = [{"kind": "dataset", "reference": "zebra@" + dataset}]
+        dataset = self.get("/datasets/secret%2Fzebra")["version"]["hash"]
+        inputs = [{"kind": "dataset", "reference": "secret/zebra@" + dataset}]
         request = {"project": "open", "command": ["true"], "inputs": inputs}
         reads = self.finished(self.ok("POST", "/jobs", request, **ada)["id"])
         loads = self.finished(self.submit("ada", "open", inputs=[{"kind": "model", "reference": f"runs:/{run}/m"}]))
@@ -332,11 +332,11 @@ class TwoNodes(Lab):
         expected = {"/" + name for name in lists.split()} | {f"/jobs/{names[0]}/log", f"{MLFLOW}/model-versions/search"}
         self.assertEqual(expected - shown, set())
 
-        inputs = [{"kind": "dataset", "reference": MARK}]
+        inputs = [{"kind": "dataset", "reference": "secret/" + MARK}]
         for method, path, body in [
             ("POST", "/jobs", {"project": "p", "command": ["true"], "inputs": inputs}),
             ("POST", "/models/stolen/versions", {"job": names[0], "path": "out.txt", "project": "p"}),
-            ("POST", "/datasets/zebra/uses", None),
+            ("POST", "/datasets/secret%2Fzebra/uses", None),
             ("POST", "/tensorboards", {"jobs": names[:1]}),
             ("POST", "/services/zebra/calls", {"path": "/"}),
             ("POST", "/schedules/zebra/run", None),
@@ -494,9 +494,9 @@ class OneNode(Lab):
         self.assertIn("share the names", self.cli(*add, who="ada", code=1))
 
         self.cli("dataset", "add", "d", self.write("a", "a" * 600), "--project", "p", who="ada")
-        refusal = self.cli("dataset", "add", "d", self.write("b", "b" * 600), who="ada", code=1)
+        refusal = self.cli("dataset", "add", "p/d", self.write("b", "b" * 600), who="ada", code=1)
         self.assertIn("the quota of project p for datasets and models", refusal)
-        self.cli("dataset", "remove", "d", "--all", who="ada")
+        self.cli("dataset", "remove", "p/d", "--all", who="ada")
         self.cli("dataset", "add", "d", "b", "--project", "p", who="ada")
 
     def refused(self, reason, *arguments, **options):
@@ -512,7 +512,7 @@ class OneNode(Lab):
         self.cli("secret", "set", "KEY", stdin="hidden")
         self.cli("dataset", "add", "closed", self.write("a", "a"), "--project", "vision", who="ada")
         closed_job = self.finished(self.submit("ada", "vision"))
-        closed = [{"kind": "dataset", "reference": "closed"}]
+        closed = [{"kind": "dataset", "reference": "vision/closed"}]
         whoami = [support.PROGRAM, "--json", "whoami"]
 
         def job(project, **more):

@@ -49,7 +49,7 @@ class SecondUser(unittest.TestCase):
                 )
             self.assertEqual(self.add(self.eve, kind, "2").returncode, 1)
             added = self.add(self.bob, kind, "2", "--description", "ours", "--metadata", "score=2")
-            self.assertIn(f"the latest version of ada's {kind} net, in project shop", added.stderr)
+            self.assertIn("net@v2", added.stdout)
             for line in (
                 "alias net@v2 best",
                 "alias net best --remove",

@@ -55,7 +55,7 @@ class Base(cases.OneNode):
 @pytest.mark.thorough
 class OneNode(Base):
     def add_dataset(self, text):
-        self.fnode("dataset", "add", "base", self.write("base.txt", text))
+        self.fnode("dataset", "add", "lab/base", self.write("base.txt", text))
 
     def test_a_retry_with_mended_code_keeps_finished_steps_and_versions(self):
         self.add_dataset("first\n")

@@ -42,7 +42,7 @@ class OneNode(cases.LargeNode):
     def test_a_schedule_is_added_edited_paused_and_removed(self):
         self.write("report/run.sh", "echo $FNODE_SCHEDULE $FNODE_SCHEDULE_TICK $WORD $(cat datasets/orders/*)")
         self.write("report/large", os.urandom(50_000).hex())
-        datasets.add("orders", self.write("orders.txt", "old"))
+        datasets.add("default/orders", self.write("orders.txt", "old"))
         options = {"directory": "report", "timezone": "asia/tokyo", "datasets": "orders", "env": {"WORD": "one"}}
         report = schedules.add(RARELY, ["sh", "run.sh"], retries=2, **options)
         self.assertEqual((report.name, report.state, report.timezone), ("report", "active", "Asia/Tokyo"))
@@ -51,7 +51,7 @@ class OneNode(cases.LargeNode):
         self.assertEqual({(time.month, time.day, time.hour) for time in report.next_runs}, {(2, 28, 15)})
 
         # Each run gets the newest dataset, and clean-up leaves the files of a schedule alone.
-        datasets.add("orders", self.write("orders.txt", "new"))
+        datasets.add("default/orders", self.write("orders.txt", "new"))
         self.write("report/run.sh", "echo $WORD $MORE")
         self.fnode("gc", "--max-size", "1B", "--yes")
         self.assertRegex(self.log(report.run()), r"^report 2\d+-\d\d-\d\dT[\d:]{8}\+09:00 one new$")

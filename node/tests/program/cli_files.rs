@@ -176,7 +176,7 @@ fn odd_names_and_links_arrive_as_they_are_and_no_link_is_followed() {
 fn a_dataset_keeps_its_odd_names_and_its_link_is_not_listed_in_a_job() {
     let node = Node::started("alpha");
     write(&node.file("data/new\nline"), "x");
-    node.ok(&["dataset", "add", "odd", "data"]);
+    node.ok(&["dataset", "add", "default/odd", "data"]);
     node.ok(&["dataset", "get", "odd"]);
     assert_eq!(read(&node, "odd/new\nline"), "x");
     let job = Waiting::submit(&node, &["--no-bundle", "--dataset", "odd"], "cat datasets/odd/* > copy");

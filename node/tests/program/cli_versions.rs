@@ -8,8 +8,18 @@ use serde_json::{Value, json};
 
 use lab::{DEADLINE, Node, Output, START, write};
 
+/// Lets all commands mean the project of [`Node::submit`].
+fn in_project_of_jobs(node: Node) -> Node {
+    write(&node.file(".foundations/config/execution/default.config.yaml"), "default_project: test\n");
+    node
+}
+
+fn started(name: &str) -> Node {
+    in_project_of_jobs(Node::started(name))
+}
+
 fn with_images(name: &str) -> Node {
-    let node = Node::started(name);
+    let node = started(name);
     for (path, text) in [("train/a.txt", "one\n"), ("train/b.txt", "two\n"), ("test/c.txt", "three\n")] {
         write(&node.file("images").join(path), text);
     }
@@ -18,7 +28,7 @@ fn with_images(name: &str) -> Node {
 }
 
 fn join(member: &Node, name: &str) -> Node {
-    let (node, ticket) = (Node::new(), member.ok(&["invite", "--ttl", "1h"]));
+    let (node, ticket) = (in_project_of_jobs(Node::new()), member.ok(&["invite", "--ttl", "1h"]));
     write(&node.file("ticket"), &ticket);
     let mut start = node.command(&[&START[..], &["--name", name, "--join", "ticket"]].concat());
     let joined = Output::of(&start.env("FNODE_LOG", "warn,daemon::blob_link=info").output().unwrap());
@@ -112,7 +122,7 @@ fn versions_are_added_named_copied_and_removed() {
 
 #[test]
 fn what_was_added_last_is_the_latest() {
-    let node = Node::started("alpha");
+    let node = started("alpha");
     for (text, alias, label) in [("good\n", "first", "v1"), ("bad\n", "second", "v2"), ("good\n", "third", "v3")] {
         write(&node.file("net"), text);
         assert_eq!(node.json(&["model", "add", "net", "net", "--alias", alias])["version"]["label"], label);
@@ -154,7 +164,7 @@ fn work_that_needs_a_removed_version_is_named_refused_or_ended() {
 
 #[test]
 fn a_job_ends_when_its_secret_or_its_node_is_removed() {
-    let alpha = Node::started("alpha");
+    let alpha = started("alpha");
     alpha.run_with(&["secret", "set", "TOKEN"], "abc");
     alpha.ok(&["pause"]);
     let without_secret = alpha.submit(&["--secret", "TOKEN"], &["true"]);
@@ -266,7 +276,7 @@ fn adding_again_repairs_both_copies() {
 
 #[test]
 fn only_changed_chunks_of_a_large_file_are_sent() {
-    let alpha = Node::started("alpha");
+    let alpha = started("alpha");
     let beta = join(&alpha, "beta");
     let mut bytes = vec![0; 64 << 20];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
@@ -280,7 +290,7 @@ fn only_changed_chunks_of_a_large_file_are_sent() {
 
 #[test]
 fn an_interrupted_download_continues() {
-    let (node, listener) = (Node::started("alpha"), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let (node, listener) = (started("alpha"), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let url = format!("http://{}/iris%2Ecsv", listener.local_addr().unwrap());
     let server = std::thread::spawn(move || {
         let responses = [
@@ -304,7 +314,7 @@ fn an_interrupted_download_continues() {
     );
     assert_eq!(node.json(&["dataset", "add", "iris", &signed])["version"]["source"], json!(url));
     assert!(server.join().unwrap()[2].contains("bytes=3-"));
-    assert_eq!(node.http("GET /datasets/iris/files/iris.csv", b"").body, b"abcdef");
+    assert_eq!(node.http("GET /datasets/test%2Firis/files/iris.csv", b"").body, b"abcdef");
 }
 
 #[test]
@@ -324,7 +334,7 @@ fn models_of_mlflow_are_inputs_and_in_the_list_of_models() {
     post("registered-models/alias", json!({"name": "my net", "alias": "best", "version": "1"}));
     let inputs = ["--model", "models:/my net@best", "--model", &format!("m=runs:/{run}/model:ML*")];
     assert_eq!(output(&node, &inputs, "cat models/my-net/MLmodel m/MLmodel").0, "flavors\nflavors\n");
-    assert_eq!(node.json(&["model", "add", "net", "models:/my net/1"])["version"]["files"], 1);
+    assert_eq!(node.json(&["model", "add", "default/net", "models:/my net/1"])["version"]["files"], 1);
     node.refused(&["model", "get", "models:/my net/2"], 1, "cannot find models:/my net/2");
 
     for name in ["iris", "net"] {

@@ -109,7 +109,11 @@ fn a_service_follows_an_alias() {
     };
     add("def f(): return 1");
     let revision = json!({"models": ["m@champion"], "job": {"cpu_milli": 100}});
-    send(&node, "POST /services", &json!({"name": "s", "revision": revision, "settings": {"follow": true}}));
+    send(
+        &node,
+        "POST /services",
+        &json!({"name": "s", "project": "test", "revision": revision, "settings": {"follow": true}}),
+    );
     assert_eq!(predict(&node), 1);
     add("def f(): return 2");
     let details = until(&node, |details| details["revisions"][0]["current_percent"] == 100 && predict(&node) == 2);

@@ -124,7 +124,7 @@ class Experiment:
         self.is_edited = bool(self.dataset) and chance.random() < 0.6
         if self.dataset:
             self.case.write({"data/rows.csv": "morning"})
-            self.case.lab.run("desk", "dataset", "add", self.dataset, self.directory / "data")
+            self.case.lab.run("desk", "dataset", "add", f"default/{self.dataset}", self.directory / "data")
         if self.is_edited:
             self.case.write({chance.choice(["data/rows.csv", "data/more.csv"]): "noon"})
 

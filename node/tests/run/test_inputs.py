@@ -36,7 +36,7 @@ class Inputs(unittest.TestCase):
     def add(self, count):
         hand = self.ada.write(f"hand{count}/p/data/.keep", "").parent
         subprocess.run(["sh", "-c", MAKE.format(count)], cwd=hand, check=True)
-        self.ada.run("dataset", "add", "d", hand / "d")
+        self.ada.run("dataset", "add", "default/d", hand / "d")
         return hand
 
     def compare(self):

@@ -124,7 +124,7 @@ sys.exit(is_first)
 class WithNode(Anywhere, desk_case.DeskCase):
     def test_a_dataset_lies_beside_the_project(self):
         self.write({"shapes/labels": "disc", "code/train": ""})
-        self.fnode("dataset", "add", "shapes", "shapes")
+        self.fnode("dataset", "add", "default/shapes", "shapes")
         done = self.sh("cat ../datasets/shapes/labels", "--dataset", "../datasets/shapes=shapes", cwd="code")
         self.assertEqual((done.stdout, os.listdir(self.project / "code")), ("disc", ["train"]))
 

@@ -165,7 +165,7 @@ class Parallel(cases.Nodes):
         text = "import foundations, stages\nstage = foundations.create_stage\nplace = {!r}\n".format(self.place) + text
         self.write("project/driver.py", textwrap.dedent(text))
         self.run_script("driver.py", path=os.getcwd())
-        (job,) = [line["id"] for line in _client.default().jobs(project="default")]
+        (job,) = [line["id"] for line in _client.default().jobs(project="project") if line["name"].startswith("stages")]
         return job
 
     def wait(self, job):

@@ -390,25 +390,21 @@ class Deployments(cases.LargeNode):
         self.assertIsNone(closed.file_handler.get_file_info("datasets/data.csv"))
         self.assertRaises(foundations.NotFoundError, closed.file_handler.delete_remote_file, "datasets/data.csv")
         self.assertEqual(upload(closed, "data.csv"), "datasets/data.csv.v1")
-        # This token cannot see who has the name.
         with unittest.mock.patch.dict(os.environ, FNODE_TOKEN=token):
             self.assertEqual(upload(mine, "data.csv"), "datasets/data.csv.v1")
         for env in (lab, closed, mine):
             self.assertEqual(self.read(env.get_file("datasets/data.csv.v1")), env.project)
             self.assertEqual([it.key for it in env.file_handler.list_remote_files()], ["datasets/data.csv.v1"])
 
-        refused = (foundations.CommandError, "belongs to project lab, not to ", datasets.add, "data.csv", "data.csv")
-        self.assertRaisesRegex(*refused, project="other")
         inside = JobInput(command=["sh", "-c", "echo secret > a; $FNODE_BIN dataset add data.csv a"])
         with self.printed():
-            self.assertFalse(closed.job_handler.run_job(inside))
-        self.assertIn("not to closed", closed.job_handler.get_job_logs(closed.job_handler.list_jobs()[0].id))
-        self.assertEqual(len(datasets.versions("data.csv")), 1)
+            self.assertTrue(closed.job_handler.run_job(inside))
+        self.assertEqual([len(datasets.versions(f"{env.project}/data.csv")) for env in (lab, closed)], [1, 2])
 
         mine.file_handler.delete_remote_file("datasets/data.csv")
         self.assertEqual(sorted(it.project for it in datasets.list()), ["closed", "lab"])
         lab.file_handler.delete_remote_file("datasets/data.csv")
-        self.assertEqual(closed.upload_file(self.write("data.csv", "more"), "dataset"), "datasets/data.csv.v2")
+        self.assertEqual(closed.upload_file(self.write("data.csv", "more"), "dataset"), "datasets/data.csv.v3")
 
     def test_services(self):
         handler = Environment("lab").service_handler

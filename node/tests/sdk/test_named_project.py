@@ -1,6 +1,5 @@
 """A project that gives its name in fnode.toml: all commands in its directory and the Python package mean it."""
 
-import json
 import unittest
 
 from node.tests.sdk import cases  # noqa: F401
@@ -50,11 +49,10 @@ class NamedProject(unittest.TestCase):
         self.start_all_kinds("clone")
         self.start_all_kinds("plain")
         for kind in LISTS:
-            released = "default" if kind in ("dataset", "model") else "plain"
             self.assertEqual(self.projects(kind, "clone/src"), {"shop"}, kind)
-            self.assertEqual(self.projects(kind, "clone", "--project", released), {released}, kind)
-            self.assertEqual(self.projects(kind, "clone", "--all-projects"), {"shop", released}, kind)
-            self.assertEqual(self.projects(kind, "plain"), {"shop", released}, kind)
+            self.assertEqual(self.projects(kind, "clone", "--project", "plain"), {"plain"}, kind)
+            self.assertEqual(self.projects(kind, "clone", "--all-projects"), {"shop", "plain"}, kind)
+            self.assertEqual(self.projects(kind, "plain"), {"shop", "plain"}, kind)
         self.assertNotIn("plain", self.ada.run("export", "--out", "-", cwd="clone"))
         self.assertNotIn("plain", self.ada.run("queue", cwd="clone"))
         self.assertIn("PROJECT", self.ada.run("dataset", "list", cwd="plain"))
@@ -80,22 +78,7 @@ class NamedProject(unittest.TestCase):
         inner = '"$FNODE_BIN" dataset add inner fnode.toml && "$FNODE_BIN" submit -- true'
         self.ada.run("submit", "--project", "other", "--wait", "--", "sh", "-c", inner, cwd="clone")
         self.assertEqual(len(self.ada.json("jobs", "--project", "other")["jobs"]), 2)
-        self.assertEqual(self.ada.json("dataset", "show", "inner")["asset"]["project"], "other")
-
-    def test_the_program_and_the_package_read_the_same_name(self):
-        for text, name in [
-            ("cache = false\n\n  project='a b' # why\n", "a b"),
-            ('\ufeff# project = "old"\r\n"project" = "caf\\u00e9 #1"\r\n', "café #1"),
-            ("cache = false\n", None),
-        ]:
-            self.ada.write("clone/fnode.toml", text)
-            job = self.ada.json("submit", "--", "true", cwd="clone/src")["id"]
-            self.assertEqual(self.ada.json("job", "show", job)["project"], name or "src")
-            code = "import json; from foundations import _project; print(json.dumps(_project.declared()))"
-            self.assertEqual(json.loads(self.ada.python(code, cwd="clone/src")), name)
-        for text in ('project = "a/b"', 'project = ""', "project = 3", 'name = "a"'):
-            self.ada.write("clone/fnode.toml", text)
-            self.assertRegex(self.ada.refused("jobs", cwd="clone"), r'\Afnode: .*fnode.toml: .*project = "NAME"\n\Z')
+        self.assertEqual(self.ada.json("dataset", "show", "other/inner")["asset"]["project"], "other")
 
     def test_the_guide_ranks_only_the_jobs_of_its_reader(self):
         for user, cwd, loss in [

@@ -54,7 +54,7 @@ class OnThreeNodes(Parallel):
         for number in range(3):
             content = b"".join(_client.default().artifact(job, "file-{}.txt".format(number)))
             self.assertEqual(content.decode(), "number {} of {}".format(number, job))
-        self.assertEqual([line["id"] for line in _client.default().jobs(project="default")], [job])
+        self.assertEqual([line["id"] for line in _client.default().jobs() if line["name"].startswith("stages")], [job])
         parts = json.loads(self.fnode("jobs", "--parent", job, "--json"))["jobs"]
         self.assertEqual({part["id"] for part in parts}, {stage["job"] for stage in met} - {None})
         self.assertEqual({part["parent"] for part in parts}, {job})
@@ -87,7 +87,7 @@ class OnThreeNodes(Parallel):
         text += "last = stage(stages.equal)(*[stage(stages.variables)(place, 2) for _ in range(2)])\n"
         text += "last.persist()\nlast.run()\n"
         self.write("project/driver.py", text)
-        options = ("--json", "--project", "default", "--secret", "TOKEN", "--env", "SEED=7")
+        options = ("--json", "--secret", "TOKEN", "--env", "SEED=7")
         options += ("--env", "PYTHONPATH=" + support.SDK, "--", "python", "driver.py")
         job = json.loads(self.fnode("submit", *options))["id"]
         self.assertEqual(self.wait(job), "completed", self.fnode("logs", job))

@@ -68,7 +68,7 @@ class DefaultProject(cases.LargeNode):
 
     def test_the_order_of_the_sources(self):
         self.write(".fnodeignore", "home\nfoundations\n")
-        self.assertEqual(self.projects(), sorted([os.path.basename(self.dir)] * 4 + ["default"]))
+        self.assertEqual(self.projects(), [os.path.basename(self.dir)] * 5)
         self.write("config/execution/default.config.yaml", "log_level: INFO\ndefault_project: [a]\n")
         self.assertRegex(self.foundations("submit", "scheduler", ".", "true", code=1), "yaml:2: `default_project` is ")
         os.environ["FOUNDATIONS_DEFAULT_PROJECT"] = "chosen"

@@ -80,7 +80,7 @@ class Projects(cases.Nodes):
         self.project("v1_stages")
         lines = self.run_script("project_code/driver.py", path=os.getcwd())
         self.assertEqual(lines, [])
-        jobs = list(_client.default().jobs(project="default"))
+        jobs = [job for job in _client.default().jobs(project=os.path.basename(os.getcwd())) if job["name"].startswith("stages")]
         self.assertEqual(len(jobs), 1)
         job = foundations.Deployment(jobs[0]["id"])
         job.wait_for_deployment_to_complete(log_output=False)

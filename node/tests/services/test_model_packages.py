@@ -233,9 +233,9 @@ class Packages(Jobs):
         self.write("train/steps/estimators.py", ESTIMATORS)
         validation, production, job = self.run_in("train", TRAIN)
         self.assertEqual((float(validation), float(production)), (16, 20))
-        self.assertEqual(models.version("default.package-model").job, job)
+        self.assertEqual(models.version("train/train.package-model").job, job)
         self.assertEqual(self.run_in("use", USE.format(job=job)), ["[30.0]", "[40.0] 2", "[16.0] 2", "[30.0]"])
-        self.assertEqual(len(models.versions("default.package-preprocessor")), 2)
+        self.assertEqual(len(models.versions("train/train.package-preprocessor")), 2)
 
     def test_cached_and_parallel_stages_give_each_job_its_package(self):
         self.write("train/steps/estimators.py", ESTIMATORS)
@@ -269,8 +269,8 @@ class Packages(Jobs):
         refuses(missing, "has stored no model package", job(""))
         fits = "for offset in (1, 2):\n    Model(Slope, offset).fit([1], [2]).run()\n"
         two = job(fits)
-        refuses(ValueError, "several models: my-project-.*@v1, .*@v2; choose one", two)
-        first = models.versions(models.list()[0].name)[-1]
+        refuses(ValueError, "several models: My Project/my-project-.*@v1, .*@v2; choose one", two)
+        first = models.versions("My Project/" + models.list()[0].name)[-1]
         package = load_model_package(two, model=str(first))
         self.assertEqual(package.model.predict([3]).run_same_process(), [7])
         self.assertRaisesRegex(missing, "has stored no preprocessor", getattr, package, "preprocessor")

@@ -48,7 +48,7 @@ class Versions(cases.LargeNode):
         self.assertEqual((datasets.get("other") / "train/a.txt").read_text(), "a")
 
         self.write("project/main.py", TRAIN)
-        job = self.completed(job_directory="project", datasets=first).job_name()
+        job = self.completed(job_directory="project", project_name="work", datasets=first).job_name()
         self.assertEqual(models.get("sum").read_text(), "3")
         made_by = models.lineage("sum").made_by
         read = sorted((link["name"], link["label"]) for link in made_by["read"])

@@ -122,7 +122,25 @@ fn references_have_one_meaning() {
     }
     assert_eq!(parse("a@cafe"), named("a", Selector::Alias("cafe".to_owned()), false));
     assert_eq!(parse("a@cafe0123"), named("a", Selector::Hash("cafe0123".to_owned()), false));
-    for text in ["", ".", "..", "../a", "a/b", "-a", "a b", "a\n", "a\u{202e}", "a@", "a@b@c", "@v1", "a.v1@v2"] {
+    assert_eq!(parse("my.v1@lab/iris@best"), named("my.v1@lab/iris", Selector::Alias("best".to_owned()), false));
+    assert_eq!(parse("/vision/iris"), named("/vision/iris", Selector::Latest, true));
+    for text in [
+        "",
+        ".",
+        "..",
+        "../a",
+        "a/b/c",
+        "a/",
+        "models:/a",
+        "-a",
+        "a b",
+        "a\n",
+        "a\u{202e}",
+        "a@",
+        "a@b@c",
+        "@v1",
+        "a.v1@v2",
+    ] {
         assert!(parse(text).is_err(), "{text:?}");
     }
     assert!(check_name(&"a".repeat(129)).is_err() && check_name("größe_1").is_ok());

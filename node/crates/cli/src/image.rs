@@ -23,7 +23,7 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
                 Some(path) => send(&mut client, &path, output.is_json()).await?,
                 None => String::new(),
             };
-            let project = project::for_work(project.as_deref(), std::path::Path::new("."))?;
+            let project = project::for_work(project.as_deref(), None)?;
             let request = AddImageRequest { name, archive, project, for_job: false };
             output.finish(&add(&mut client, request, output.is_json()).await?, added)
         }

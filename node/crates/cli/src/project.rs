@@ -54,9 +54,10 @@ pub(crate) fn is_declared() -> Result<bool, CliError> {
     Ok(local::project_file::read(Path::new(".")).map_err(CliError::Wrong)?.project.is_some())
 }
 
-/// The project for work that comes from `dir`, unless one is `given`. From now on, the requests of this command let the
-/// node check that the work may go there.
-pub fn for_work(given: Option<&str>, dir: &Path) -> Result<String, CliError> {
+/// The project for work with the `files` of a directory, or else for work from the current one, unless one is `given`.
+/// From now on, the requests of this command let the node check that the work may go there.
+pub fn for_work(given: Option<&str>, files: Option<&Path>) -> Result<String, CliError> {
+    let dir = files.unwrap_or(Path::new("."));
     let full = without_links(dir);
     let (name, source) = find(given, &full)?;
     if name.is_empty() {
@@ -65,7 +66,9 @@ pub fn for_work(given: Option<&str>, dir: &Path) -> Result<String, CliError> {
     }
     // A command passes the name that it has found on as an option, so only its first question counts.
     DESTINATION.get_or_init(|| {
-        let repository = Repository::around(&full).filter(|_| source != ProjectSource::Job);
+        // Whoever adds a dataset to `clinic` from some repository does not say that this is the repository of `clinic`.
+        let is_unrelated = source == ProjectSource::Job || source == ProjectSource::Option && files.is_none();
+        let repository = Repository::around(&full).filter(|_| !is_unrelated);
         let marks = repository.map(|repository| repository.marks().join("\n")).unwrap_or_default();
         query(&[("destination", name.as_str()), ("source", source.as_str()), ("repository", &marks)])
             .replacen('?', "&", 1)

@@ -39,7 +39,7 @@ pub(crate) async fn serve(mut client: Client, command: ServeCommand, console: Co
                 }
                 found => found?,
             };
-            let project = project::for_work(project_name.as_deref(), std::path::Path::new("."))?;
+            let project = project::for_work(project_name.as_deref(), None)?;
             let options = RevisionOptions { job: Some(from_job), ..RevisionOptions::default() };
             let revision = requests::first(&mut client, &options, &project, false).await?;
             start(&mut client, &StartServiceRequest { project, revision, ..Default::default() }, console).await
@@ -221,7 +221,7 @@ impl Monitor {
     ) -> Result<Self, AtlasError> {
         let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
         let given = args.project_name.as_deref().or(config.values.project_name.as_deref());
-        let project = project::for_work(given, &args.directory)?;
+        let project = project::for_work(given, Some(&args.directory))?;
         let model = match &args.model_name {
             Some(model) => {
                 let (name, exists) = service_name(client, &project, model).await?;

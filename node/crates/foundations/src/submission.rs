@@ -244,7 +244,7 @@ impl Submission {
         let values = self.values.or(config.values.clone()).or(self.process_values);
         let is_stages = matches!(self.task, AtlasTask::Stages { .. });
         let of_options = self.options.iter().rev().find_map(|option| option.strip_prefix("--project="));
-        let project = project::for_work(of_options.or(values.project_name.as_deref()), &directory)
+        let project = project::for_work(of_options.or(values.project_name.as_deref()), Some(&directory))
             .map_err(|error| ConfigError(error.to_string()))?;
         // Stages have their own parameters.
         let params =

@@ -117,9 +117,12 @@ fn named(node: &NodeHandle, name: &str) -> Result<Option<Experiment>> {
         };
     }
     // A script finds the same experiment by hand and as a job, unless that would take runs out of a closed project.
-    let is_open = !node.policy()?.closed.contains(&own);
+    let policy = node.policy()?;
+    let is_open = !policy.closed.contains(&own);
     let of_user = newest(&|it| it.part.is_empty() && (it.id == DEFAULT_ID || is_open && it.user == user));
-    Ok(newest(&|it| it.project == own).or(in_full).or(of_user).cloned())
+    // Runs that are meant for a closed project must not land in an open one.
+    let closed = newest(&|it| it.part.is_empty() && policy.closed.contains(&it.project));
+    Ok(newest(&|it| it.project == own).or(in_full).or(of_user).or(closed).cloned())
 }
 
 fn check_unused(node: &NodeHandle, name: &str, own_id: &str) -> Result<()> {

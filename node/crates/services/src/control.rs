@@ -152,7 +152,7 @@ pub(crate) async fn add_revision(
     let based_on = request.revision.based_on;
     let base = base_revision(before, based_on)?;
     let mut old: RevisionRequest = base.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
-    LabelForm::Loaded.apply_to_revision(node, &mut old)?;
+    LabelForm::Loaded.apply_to_revision(node, &before.service.project, &mut old)?;
     // Later revisions build on this one, so whoever cannot act for the user of the service takes it over.
     let user = match caller {
         Some(caller) => submission::work::user_for(caller, &before.service.user).await?,

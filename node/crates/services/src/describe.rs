@@ -188,7 +188,7 @@ fn revision_info(
     let rejection = state.rejected.get(&number).filter(|_| !is_forgiven);
     let is_served = state.ready(number) > 0 || stored.is_asleep();
     let mut request: Option<RevisionRequest> = proto::version::from_text(&revision.request);
-    request.iter_mut().try_for_each(|request| LabelForm::Shown.apply_to_revision(node, request))?;
+    request.iter_mut().try_for_each(|request| LabelForm::Shown.apply_to_revision(node, &service.project, request))?;
     Ok(RevisionInfo {
         number,
         source: revision.source.clone(),

@@ -96,7 +96,7 @@ impl RevisionDraft {
             (project, made_by) = (asset.project, first.version.job.parse().ok());
         }
         let names = shown_names(node, &models, if own.is_empty() { &project } else { own })?;
-        LabelForm::Stored.apply_in(node, own, &mut request)?;
+        LabelForm::Stored.apply_to_revision(node, own, &mut request)?;
         let models = served(&request.models, &models);
         let revision = Revision {
             service: proto::GroupId([0; 16]),
@@ -397,7 +397,7 @@ async fn take_model_files(
         };
         rights::foreign::add_sources(spec, project);
         files.files.retain(|file| is_package || file.path == REQUIREMENTS);
-        spec.bundle = Some(store(node, files).await?);
+        spec.bundle = Some(store(node, rights::private::with_list(node, &files, &Default::default())?).await?);
         return Ok(is_package);
     }
     // A model can be in another project than the code that has made it.

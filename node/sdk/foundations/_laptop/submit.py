@@ -38,7 +38,7 @@ class Submission:
         self._entries: dict[str, Entry] = {}
         self.bundle: dict[str, Any] | None = None
         self.sent_bytes = 0
-        self._destination = ("", "", "")
+        self._destination: tuple[str, str, str | None] = ("", "", None)
         transport.learn_nodes()
         self._copies.add_configurations()
         self._folder = self._copies.add_directory(directory or "default")
@@ -72,7 +72,9 @@ class Submission:
             desk.add_order_of_times(request, self._entries)
             if self.plan.get("git"):
                 desk.add_repository(root, self._entries)
-        self._destination = (request["project"], self._source(root), root)
+        source = self._source(root)
+        is_unrelated = source == "option" and self.plan["no_bundle"]
+        self._destination = (request["project"], source, None if is_unrelated else root)
         with _project.storing(*self._destination):
             hub.provide(self._client, request, self._say)
             self._transport.repeat(lambda: self._complete(root))

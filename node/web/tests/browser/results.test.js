@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { startSuite } from '../support/suite.js';
 
 const { lab, node, page, scenario, open, press, see, texts, confirm } = await startSuite();
@@ -16,10 +16,10 @@ async function run(name, script, ...options) {
 }
 
 await run('prepare', 'seq 1 300 > rows.txt');
-await node.run('dataset', 'add', 'rows', join(project, 'rows.txt'));
+await node.run('dataset', 'add', 'rows', join(project, 'rows.txt'), '--project', basename(project));
 const base = await run('base', 'seq 2 300 > base.pt', '--env', 'RATE=0.1');
 const tune = await run('tune', 'seq 3 300 > tuned.pt', '--env', 'RATE=0.2', '--dataset', 'rows', '--cpus', '0.5');
-await node.run('model', 'add', 'tuned', join(project, 'tuned.pt'));
+await node.run('model', 'add', 'tuned', join(project, 'tuned.pt'), '--project', basename(project));
 
 scenario('a comparison begins with what the jobs got, and has no old output as code', async () => {
   await open(`/compare?jobs=${base},${tune}`);

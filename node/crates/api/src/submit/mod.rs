@@ -378,7 +378,7 @@ impl SubmitRequest {
             labels: asked_labels(spec),
             nodes: required.nodes.clone(),
             data: required.data.clone(),
-            inputs: proto::version::inputs(spec).iter().map(Into::into).collect(),
+            inputs: proto::version::inputs(spec).iter().map(|input| InputRequest::of(input, &spec.project)).collect(),
             build_env: options.build_env.clone().unwrap_or_default(),
             extras: options.extras.clone().unwrap_or_default(),
             job_inputs: options.job_inputs.iter().flatten().map(job_input).collect(),

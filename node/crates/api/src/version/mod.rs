@@ -290,11 +290,16 @@ impl InputRequest {
         };
         proto::version::usual_path(kind, &name)
     }
-}
 
-impl From<&proto::version::Input> for InputRequest {
-    fn from(proto::version::Input { kind, name, label, pattern, path, .. }: &proto::version::Input) -> Self {
+    /// What the user of a job in `project` has asked for.
+    #[must_use]
+    pub fn of(input: &proto::version::Input, project: &str) -> Self {
+        let proto::version::Input { kind, name, label, pattern, path, .. } = input;
         let path = if *path == proto::version::usual_path(*kind, name) { String::new() } else { path.clone() };
+        let name = match name.split_once('/') {
+            Some((first, bare)) if first == project || first == proto::scope::SHELF => bare,
+            _ => name,
+        };
         Self { kind: (*kind).into(), reference: format!("{name}@{label}"), pattern: pattern.clone(), path }
     }
 }

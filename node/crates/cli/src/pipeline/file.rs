@@ -154,7 +154,7 @@ fn names(content: &Map, choices: &Choices<'_>, path: &Path, dir: &Path) -> Resul
         (None, None) => Ok(default.unwrap_or_default().to_string_lossy().into_owned()),
     };
     let given = Some(pick(choices.project, "project", None)?).filter(|given| !given.is_empty());
-    let project = crate::project::for_work(given.as_deref(), dir);
+    let project = crate::project::for_work(given.as_deref(), Some(dir));
     let project = project.map_err(|error| Mistake::anywhere(&error.to_string()))?;
     Ok((pick(choices.name, "name", path.file_stem())?, project))
 }

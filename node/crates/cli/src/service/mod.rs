@@ -122,7 +122,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
     } else {
         let dir = options.dir.as_deref();
         dir.filter(|dir| is_package && !requests::is_model(dir)).map(requests::check_package).transpose()?;
-        let project = project::for_work(options.replica.value("project"), dir.unwrap_or(std::path::Path::new(".")))?;
+        let project = project::for_work(options.replica.value("project"), dir)?;
         let request = StartServiceRequest {
             name: args.name.clone(),
             revision: requests::first(&mut client, options, &project, output.is_json()).await?,

@@ -294,7 +294,7 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
     let given = args.options.value("project");
     args.files().filter(|_| given.is_none()).map(check_directory).transpose()?;
-    crate::project::for_work(given, args.files().unwrap_or(Path::new(".")))
+    crate::project::for_work(given, args.files())
 }
 
 /// Checks the directory first, because everything else depends on it.

@@ -98,7 +98,7 @@ fn name_missing_repository(dir: &Path, files: &proto::Manifest) {
 }
 
 fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {
-    let project = project::for_work(args.options.value("project"), args.dir.as_deref().unwrap_or(Path::new(".")))?;
+    let project = project::for_work(args.options.value("project"), args.dir.as_deref())?;
     let mut job = SubmitRequest { project, ..SubmitRequest::default() };
     if args.dir.is_some() {
         // The node's packages stay visible, because JupyterLab is usually one of them.

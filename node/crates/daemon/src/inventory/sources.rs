@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::image::{IMAGES, StoredImage};
 use proto::model::ranking::placement_key;
 use proto::pipeline::job_inputs;
+use proto::scope::FullName;
 use proto::sweep::Definition;
+use proto::version::series::bare_name;
 use proto::version::{AssetKind, History, PINS, Pin, collection};
 use proto::workspace::{StoredWorkspace, WORKSPACES, Workspace, named};
 use proto::{Collection, GroupId, JobId, Member};
@@ -82,10 +84,11 @@ impl Inventory {
     fn add_versions(&mut self, store: &Store) -> Result<(), NodeError> {
         for (asset_kind, kind) in [(AssetKind::Dataset, ItemKind::Dataset), (AssetKind::Model, ItemKind::Model)] {
             for (name, asset) in self.documents(store, proto::version::assets(asset_kind))? {
+                let full = FullName::new(&asset.project, bare_name(&name));
                 for version in History::read(collection(asset_kind, &name).all(store)?).versions() {
                     let (project, user, series) =
                         (asset.project.clone(), version.user.clone(), collection(asset_kind, &name).name().to_owned());
-                    let owner = ItemOwner { project, user, name: format!("{name}@{}", version.label), series };
+                    let owner = ItemOwner { project, user, name: format!("{full}@{}", version.label), series };
                     self.add_protected(kind, Root::manifest(version.manifest), version.total_bytes, owner);
                 }
             }

@@ -474,7 +474,7 @@ fn by_hash(mut requests: Vec<InputRequest>, spec: &GroupSpec) -> Vec<InputReques
     for (request, input) in requests.iter_mut().zip(inputs(spec)) {
         if request.reference.starts_with(api::version::hub::SCHEME) {
             // The copy may have any name.
-            *request = (&input).into();
+            *request = InputRequest::of(&input, &spec.project);
         }
         if !is_mlflow_reference(&request.reference) {
             request.reference = crate::versions::lasting_reference(&input);

@@ -130,9 +130,11 @@ async fn derive(
         fit_to_files(&mut spec, files)?;
     }
     let mut kept = earlier.map(proto::version::inputs).unwrap_or_default();
-    kept.retain(|input| request.inputs.contains(&input.into()));
+    let as_asked =
+        |input: &proto::version::Input| InputRequest::of(input, earlier.map_or("", |earlier| &earlier.project));
+    kept.retain(|input| request.inputs.contains(&as_asked(input)));
     proto::version::set_inputs(&mut spec, &kept);
-    let is_new = |wanted: &&InputRequest| kept.iter().all(|input| **wanted != input.into());
+    let is_new = |wanted: &&InputRequest| kept.iter().all(|input| **wanted != as_asked(input));
     versions::add_requested(node, &mut spec, &request.inputs.iter().filter(is_new).cloned().collect::<Vec<_>>())
         .await?;
     match earlier.and_then(proto::image::of).filter(|image| Some(image.reference()) == request.image) {

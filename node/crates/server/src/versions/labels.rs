@@ -28,14 +28,13 @@ impl LabelForm {
         job.inputs.iter_mut().try_for_each(|input| self.rewrite(node, input.kind.into(), project, &mut input.reference))
     }
 
-    /// Like [`Self::apply_in`], in the project of the revision's job. Blocks.
-    pub fn apply_to_revision(self, node: &NodeHandle, request: &mut RevisionRequest) -> Result<(), ApiError> {
-        let project = request.job.as_ref().map(|job| job.project.clone()).unwrap_or_default();
-        self.apply_in(node, &project, request)
-    }
-
     /// Blocks.
-    pub fn apply_in(self, node: &NodeHandle, project: &str, request: &mut RevisionRequest) -> Result<(), ApiError> {
+    pub fn apply_to_revision(
+        self,
+        node: &NodeHandle,
+        project: &str,
+        request: &mut RevisionRequest,
+    ) -> Result<(), ApiError> {
         request.models.iter_mut().try_for_each(|model| self.rewrite(node, AssetKind::Model, project, model))?;
         request.job.iter_mut().try_for_each(|job| self.apply(node, project, job))
     }

@@ -225,7 +225,8 @@ pub(crate) async fn to_delete(node: &NodeHandle, kind: AssetKind, text: &str) ->
         return Err(ErrorBody::bad_input(message, "ask about that job; fnode model show names it").into());
     }
     let is_name = Reference::parse(kind, text).is_ok_and(|reference| reference.is_name);
-    Ok((project, if is_name { name } else { format!("{name}@{}", version.label) }))
+    let full = FullName::new(&project, bare_name(&name));
+    Ok((project, if is_name { full.to_string() } else { format!("{full}@{}", version.label) }))
 }
 
 /// A reference that means the version of an input in every project, and after a move.

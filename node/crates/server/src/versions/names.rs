@@ -36,6 +36,14 @@ pub fn find(node: &NodeHandle, kind: AssetKind, own: &str, text: &str, purpose: 
         return Ok(Named::Series(Box::new(found)));
     }
     let mut written = WrittenName::parse(&noun, text);
+    // Up to 0.6.0, a bare name was a key. It stays one for a reader in no project, such as a plain HTTP request.
+    if own.is_empty()
+        && written.project.is_none()
+        && purpose == Purpose::Read
+        && let Some(found) = with_key(node, kind, text)?.filter(|it| rights::visible().allows(&it.0.asset.project))
+    {
+        return Ok(Named::Series(Box::new(found)));
+    }
     let all = series::named(node, kind, written.name)?;
     // `datasets/NAME` is a key of ML Lab, unless a project with that name has it.
     if written.project == Some(kind.plural()) && in_project(node, kind, &all, kind.plural())?.is_none() {

@@ -52,7 +52,7 @@ pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output:
 
 /// What all jobs have in common. Their files are sent once.
 async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Result<SubmitRequest, CliError> {
-    let project = project::for_work(args.options.value("project"), std::path::Path::new("."))?;
+    let project = project::for_work(args.options.value("project"), None)?;
     let options = of_values([("project", project.as_str()), ("timeout", "15m")])?.then(&args.options);
     // `--active-env` needs a directory, and that needs a file.
     let empty = tempfile::tempdir().and_then(|dir| std::fs::write(dir.path().join("empty"), "").map(|()| dir));
