@@ -109,7 +109,8 @@ pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<FileSe
     paths.retain(|path| manifest.get(path).is_some());
     if !paths.is_empty() {
         // All readers of a job see its parameters.
-        let private = rights::private::of_directory(node, &manifest).await?;
+        let named = Vec::from_iter(paths.iter().map(String::as_str));
+        let private = daemon::private_files::among(node.replication(), node.blobs(), &manifest, &named).await?;
         paths.retain(|path| !private.contains(path));
     }
     let files: Vec<_> = paths.iter().filter_map(|path| manifest.get(path)).take(RECORDED_FILES_MAX).collect();

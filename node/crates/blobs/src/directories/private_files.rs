@@ -135,6 +135,12 @@ fn has_patterns(file: &ManifestFile) -> bool {
     file.path == ".git/info/exclude" || file.path == ".gitignore" || file.path.ends_with("/.gitignore")
 }
 
+/// Whether this entry can say that other entries are private.
+#[must_use]
+pub fn tells_private_files(file: &ManifestFile) -> bool {
+    file.path == PRIVATE_FILE || has_patterns(file)
+}
+
 /// The blobs that [`BlobStore::private_files`] reads.
 #[must_use]
 pub fn private_file_sources(files: &Manifest) -> Vec<(ContentId, u64)> {

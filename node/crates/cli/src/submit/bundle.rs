@@ -60,6 +60,8 @@ pub(super) struct Directories(BTreeMap<(PathBuf, bool), HashedDirectory>);
 pub(super) struct HashedDirectory {
     surveyed: DirSurvey,
     checkout: Option<CheckoutScan>,
+    /// The files that git tracks although its patterns match them.
+    tracked: BTreeSet<String>,
     active: Option<ActiveEnvironment>,
     /// The steps of a pipeline often have the same bundle.
     last: Option<Sent>,
@@ -98,8 +100,10 @@ impl Directories {
             }
             surveyed => surveyed?,
         };
+        let has_ignored = surveyed.privacy.has_ignored();
+        let tracked = if has_ignored { shared::tracked_despite_patterns(&surveyed.dir) } else { BTreeSet::new() };
         let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
-        Ok(place.insert(HashedDirectory { surveyed, checkout, active: None, last: None }))
+        Ok(place.insert(HashedDirectory { surveyed, checkout, tracked, active: None, last: None }))
     }
 }
 
@@ -124,7 +128,7 @@ impl HashedDirectory {
     ) -> Result<Sent, CliError> {
         let dir = &self.surveyed.dir;
         let mut bundle = Bundle { files, generated: BTreeMap::new() };
-        let mut private = private_files(&self.surveyed, &bundle.files)?;
+        let mut private = private_files(&self.surveyed, &self.tracked, &bundle.files)?;
         let checkout = self.checkout.as_ref().map(|scan| bundle.add_diff(scan));
         let has_private_changes = |list: &PrivateFiles| self.checkout.iter().any(|scan| scan.has_changes_in(list));
         let is_diff_private = private.as_ref().is_some_and(has_private_changes);
@@ -162,12 +166,15 @@ impl HashedDirectory {
 }
 
 /// Which of the chosen `files` only their user may read. `None` if the bundle needs no such list.
-fn private_files(surveyed: &DirSurvey, files: &Manifest) -> Result<Option<PrivateFiles>, CliError> {
+fn private_files(
+    surveyed: &DirSurvey,
+    tracked: &BTreeSet<String>,
+    files: &Manifest,
+) -> Result<Option<PrivateFiles>, CliError> {
     let DirSurvey { dir, privacy, .. } = surveyed;
     let (patterns, start) = shared::patterns(dir).map_err(CliError::Wrong)?;
-    let tracked = if privacy.has_ignored() { shared::tracked_despite_patterns(dir) } else { BTreeSet::new() };
     let paths = files.files.iter().map(|file| file.path.as_str());
-    Ok(privacy.list(paths, &tracked, blobs::file_matcher(&patterns, start)))
+    Ok(privacy.list(paths, tracked, blobs::file_matcher(&patterns, start)))
 }
 
 struct Bundle {

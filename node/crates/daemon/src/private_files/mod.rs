@@ -3,6 +3,7 @@
 
 mod hashes;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
@@ -29,6 +30,21 @@ pub async fn of_directory(
     replication.fetch_blobs(&sources, |_| ()).await?;
     let (blobs, files) = (blobs.clone(), files.clone());
     blocking(move || Ok(blobs.private_files(&files)?)).await
+}
+
+/// Like [`of_directory`], but the result is only right for these `paths`. That is quicker in a large manifest.
+///
+/// # Errors
+/// The same.
+pub async fn among(
+    replication: &Replication,
+    blobs: &BlobStore,
+    files: &Manifest,
+    paths: &[&str],
+) -> Result<PrivateFiles, NodeError> {
+    let paths = HashSet::<&str>::from_iter(paths.iter().copied());
+    let needed = files.files.iter().filter(|file| paths.contains(&*file.path) || blobs::tells_private_files(file));
+    of_directory(replication, blobs, &Manifest { files: needed.cloned().collect(), removed: Vec::new() }).await
 }
 
 /// Whether the outputs of such a job can have files that it has not written.

@@ -87,7 +87,8 @@ pub(super) async fn explain(
     let nearest = compared.into_iter().min_by_key(|it| it.differences.len());
     let why = match &nearest {
         Some(nearest) => {
-            let private = private_in(readable.jobs, [keys.spec, &nearest.spec]).await?;
+            let paths = Vec::from_iter(nearest.differences.iter().take(EXAMINED_MAX).map(|it| it.path.as_str()));
+            let private = private_in(readable.jobs, [keys.spec, &nearest.spec], &paths).await?;
             nearest.describe(readable.jobs, &keys.files.manifest, &private).await
         }
         None => of_key(readable, keys, key).await?,
@@ -182,7 +183,7 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
         if paths.len() > 1 {
             paths.retain(|path| *path != ORDER_FILE);
         }
-        let private = private_in(readable.jobs, [keys.spec, &spec]).await?;
+        let private = private_in(readable.jobs, [keys.spec, &spec], &paths).await?;
         let mut names = Vec::from_iter(paths.into_iter().map(|path| for_people(path, &private)));
         names.dedup();
         *part = format!("{part} ({})", listed(&names));
@@ -195,13 +196,13 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
     Ok(format!("it differs from job {job} in {}{cause}", listed(&parts)))
 }
 
-/// The files that are private in either job. All readers of a job see its reason.
-async fn private_in(jobs: &Jobs, specs: [&GroupSpec; 2]) -> Result<PrivateFiles, NodeError> {
+/// Those of `paths` that are private in either job. All readers of a job see its reason.
+async fn private_in(jobs: &Jobs, specs: [&GroupSpec; 2], paths: &[&str]) -> Result<PrivateFiles, NodeError> {
     let mut all = PrivateFiles::default();
     for spec in specs {
         let files = manifest(jobs, spec.bundle.map(|bundle| bundle.manifest)).await?;
-        all.paths
-            .extend(crate::private_files::of_directory(&jobs.replication, &jobs.context.blobs, &files).await?.paths);
+        let private = crate::private_files::among(&jobs.replication, &jobs.context.blobs, &files, paths).await?;
+        all.paths.extend(paths.iter().filter(|path| private.contains(path)).map(|path| (*path).to_owned()));
     }
     Ok(all)
 }

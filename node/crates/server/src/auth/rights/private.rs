@@ -184,7 +184,9 @@ async fn may_have(node: &NodeHandle, user: &str, manifest: ContentId) -> Result<
 /// Fails if `spec` would give its user the private files of other work, from its bundle or from a checkpoint.
 pub(crate) async fn require_own_files(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
     let hashes = node.private_hashes();
-    if let Some(bundle) = spec.bundle.filter(|bundle| !hashes.has_bundle(&spec.user, bundle.manifest))
+    // A caller who has all the files may give them to the user for whom it submits.
+    let sender = viewer().unwrap_or_default();
+    if let Some(bundle) = spec.bundle.filter(|bundle| !hashes.has_bundle(&sender, bundle.manifest))
         && hashes.may_have_stored(&spec.user, bundle.manifest).await? == Some(false)
     {
         return Err(refusal());
