@@ -24,6 +24,7 @@ pub mod model;
 pub mod names;
 pub mod people;
 pub mod pipeline;
+pub mod private;
 pub mod results;
 pub mod reuse;
 pub mod schedule;

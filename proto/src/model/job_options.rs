@@ -16,6 +16,7 @@ use crate::model::id::{GroupId, JobId, NodeId};
 use crate::model::input::{Plan, StepInput};
 use crate::model::job::{Checkpoint, GroupSpec};
 use crate::model::round::{ComputeEngine, NodeCount};
+use crate::private::shell::ShellRef;
 
 /// Time between SIGTERM and SIGKILL unless a job has its own.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(10);
@@ -114,9 +115,11 @@ options! {
     writes: BTreeSet<String> => DeclaredPaths,
     /// Steps that may be skipped, but must not have failed.
     optional_steps: Vec<JobId> => OptionalSteps,
+    /// The variables of its user's shell. There is one, until a change adds the present shell for the node to merge.
+    shell: Vec<ShellRef>,
 }
 
-/// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.
+/// The variable of a secret, and its user if the name has the form `VARIABLE@USER`.
 #[must_use]
 pub fn secret_parts(name: &str) -> (&str, Option<&str>) {
     name.split_once('@').map_or((name, None), |(variable, user)| (variable, Some(user)))
@@ -141,6 +144,11 @@ impl JobOptions {
 impl GroupSpec {
     pub fn secret_variables(&self) -> impl Iterator<Item = &str> {
         self.secrets.iter().map(|name| secret_parts(name).0)
+    }
+
+    #[must_use]
+    pub fn shell(&self) -> Option<&ShellRef> {
+        self.options.shell.as_ref()?.first()
     }
 
     /// Changes the options, and the features that the job requires because of them.

@@ -71,7 +71,9 @@ impl GroupSpec {
     /// The variables that users see in the details of the job.
     #[must_use]
     pub fn shown_variables(&self) -> BTreeMap<String, String> {
-        self.variables().into_iter().filter(|(name, _)| !NOT_SHOWN.contains(&name.as_str())).collect()
+        let mut shown = self.shell().map(|shell| shell.shown.clone()).unwrap_or_default();
+        shown.extend(self.variables().into_iter().filter(|(name, _)| !NOT_SHOWN.contains(&name.as_str())));
+        shown
     }
 
     /// # Errors

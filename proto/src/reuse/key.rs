@@ -26,9 +26,9 @@ const SOURCE_BYTES_MAX: u64 = 1 << 20;
 const VARIABLE: &str = "the variable ";
 /// Options that do not change a result, or that count by their content. All others count, also future ones.
 #[rustfmt::skip]
-const IGNORED_OPTIONS: [&str; 11] = [
+const IGNORED_OPTIONS: [&str; 12] = [
     "cache", "cache_trust", "files", "grace_s", "warning", "array_limit", "hang_s", "round", "job_inputs", "step",
-    "lost_after_s",
+    "lost_after_s", "shell",
 ];
 /// Parts beyond this number share one hash.
 const PARTS_MAX: usize = 100;
@@ -40,10 +40,12 @@ pub struct JobKey(BTreeMap<String, [u8; 16]>);
 
 impl JobKey {
     pub const CODE: &str = "the files";
+    /// One part for all of them, because the hash of a single value would let a reader of the log guess it.
+    pub const SHELL: &str = "the variables of the shell";
     pub const SERVICES: &str = "the services";
 
     /// The parts that a specification has. That of a trial must be specialized. `named` are the optional variables
-    /// that its files name. The caller adds the files, the secrets and the outputs of other jobs.
+    /// that its files name. The caller adds the files, the shell, the secrets and the outputs of other jobs.
     #[must_use]
     pub fn new(spec: &GroupSpec, member: Member, named: &BTreeSet<&str>) -> Self {
         let (mut key, required) = (Self::default(), &spec.requirement);

@@ -152,7 +152,7 @@ fn text(ending: &Ending, signal: &str) -> String {
             }
             StartFailure::DataMissing(path) => format!("data path {path:?} does not exist on the node"),
             StartFailure::SecretMissing(name) => {
-                format!("secret {name:?} is not on the node; set it there with: fnode secret set {name}")
+                format!("no node that can be reached has the private value {name:?}; see fnode status")
             }
             StartFailure::Dependency(job) => format!("job {job}, on which it depends, did not end as required"),
             StartFailure::System(error) => format!("the node could not start it: {error}"),

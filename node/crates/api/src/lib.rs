@@ -130,7 +130,7 @@ pub struct ShutdownRequest {
 /// Names of secrets. The API never returns their values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecretNames {
-    /// Sorted by name.
+    /// The caller's own as `NAME`, and those of projects as `PROJECT/NAME`. Sorted.
     pub names: Vec<String>,
 }
 

@@ -24,6 +24,9 @@ pub struct PartRequest {
     pub command: Vec<String>,
     /// Additional environment variables.
     pub env: BTreeMap<String, String>,
+    /// An answer of `POST /shells`. The variables that it `replaces` get their values from there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shell: Option<crate::submit::shell::ShellInfo>,
     /// Keys of cached results that the part will read, the largest first. Nodes that have them are preferred.
     pub reads: Vec<String>,
 }
@@ -60,6 +63,10 @@ impl PartRequest {
         part.edit_options(|options| (options.array_limit, options.nodes, options.hang_s) = (None, None, None));
         part.edit_options(|options| (options.processes, options.engine, options.shared_directory) = (None, None, None));
         part.edit_options(|options| (options.cache, options.cache_trust) = (None, None));
+        if let Some(shell) = &self.shell {
+            part.env.retain(|name, _| !shell.replaces.contains(name));
+            part.edit_options(|options| options.shell.get_or_insert_default().push(shell.into()));
+        }
         part.env.extend(self.env.clone());
         let bytes: usize = part.variables().iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > SPEC_BYTES_MAX {

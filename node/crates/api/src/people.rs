@@ -200,9 +200,9 @@ pub struct TokenRequest {
     pub scope: Option<AccessLevel>,
     /// Lifetime in seconds. `null`: 90 days.
     pub ttl_s: Option<u64>,
-    /// Whether the token may set and use the secrets of its user.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub secrets: bool,
+    /// Whether the token may set and use the secrets of its user. `null`: yes, unless it only reads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secrets: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -6,7 +6,7 @@ use yaml::text::shown;
 use yaml::{ConfigError, Value, read_map};
 
 /// The settings for scripts that are run directly, below the working directory or [`foundations_home`].
-const SETTINGS: &str = "config/execution/default.config.yaml";
+pub(crate) const SETTINGS: &str = "config/execution/default.config.yaml";
 /// Key of the project for work that names none, and the variable that has precedence over it.
 const DEFAULT_PROJECT: (&str, &str) = ("default_project", "FOUNDATIONS_DEFAULT_PROJECT");
 /// Maximum length of the name of a project, in bytes.

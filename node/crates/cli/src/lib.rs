@@ -39,6 +39,7 @@ pub mod settings;
 pub mod submit;
 mod sweep;
 pub mod text_file;
+mod user_settings;
 pub mod values;
 pub mod versions;
 mod webhook;

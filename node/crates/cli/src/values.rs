@@ -23,23 +23,6 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
     if at > now { Err(format!("{} is in the future", date(at))) } else { Ok(at) }
 }
 
-/// Completes the name of a variable with the value that it has in this process.
-pub(crate) fn own_variable(key: &str) -> Result<String, String> {
-    let Some(value) = std::env::var_os(key) else {
-        return Err(
-            "no such variable is set here; export it, or write KEY=VALUE (for a Python environment, use --active-env)"
-                .to_owned(),
-        );
-    };
-    let value = value.into_string().map_err(|_| "its value is not UTF-8; write KEY=VALUE".to_owned())?;
-    if api::submit::secret::is_credential(key) {
-        eprintln!(
-            "fnode: warning: everybody who can see the job can read {key}; use fnode secret set and --secret {key}"
-        );
-    }
-    Ok(format!("{key}={value}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

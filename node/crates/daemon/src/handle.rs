@@ -109,6 +109,11 @@ impl NodeHandle {
     }
 
     #[must_use]
+    pub fn private(&self) -> &crate::private::PrivateValues {
+        &self.jobs.private
+    }
+
+    #[must_use]
     pub fn replication(&self) -> &Arc<Replication> {
         &self.replication
     }

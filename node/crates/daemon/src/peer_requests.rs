@@ -37,7 +37,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// A request to another node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum PeerRequest {
-    /// The values of these secrets, for a job that starts on the requesting node.
+    /// Unused. It holds its place, because variants are sent by their numbers.
     Secrets(Vec<String>),
     /// Data points of a metric of an attempt that runs on the receiving node.
     Series {
@@ -122,7 +122,7 @@ pub(crate) enum PeerRequest {
     },
     /// The receiving node must erase what was deleted now.
     Erase,
-    /// The names of all secrets of the receiving node, for a backup.
+    /// Unused, like [`Self::Secrets`].
     SecretNames,
     /// A question to a rank of a job on several nodes. The reply has a format of its own.
     Rank {
@@ -148,7 +148,7 @@ pub(crate) enum PeerRequest {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(Debug))]
 pub(crate) enum PeerResponse {
-    /// The secrets that the node has.
+    /// Unused, like its request.
     Secrets(BTreeMap<String, String>),
     /// `None` if the attempt does not run there or does not have this metric.
     Series(Option<Page>),
@@ -212,8 +212,6 @@ macro_rules! calls {
 }
 
 calls! {
-    secrets(names: Vec<String>) -> BTreeMap<String, String> = Q::Secrets(names), R::Secrets(it) => it;
-    secret_names() -> Vec<String> = Q::SecretNames, R::SecretNames(it) => it;
     series(attempt: AttemptId, metric: String, cut: PointSelection) -> Option<Page> =
         Q::Series { attempt, metric, cut }, R::Series(it) => it;
     series_range(attempt: AttemptId, metric: String, range: PointRange) -> Option<Page> =
@@ -259,6 +257,7 @@ calls! {
         Q::Keeper(KeeperRequest::Holdings { roots, verify }), R::Keeper(KeeperResponse::Holdings(it)) => it;
     secret_copy(id: ContentId) -> Vec<u8> =
         Q::Keeper(KeeperRequest::Secret(id)), R::Keeper(KeeperResponse::Bytes(it)) => it;
+    take_secret(id: ContentId) -> () = Q::Keeper(KeeperRequest::TakeSecret(id)), R::Keeper(KeeperResponse::Done) => ();
     damaged_bytes(id: ContentId, offset: u64) -> Vec<u8> =
         Q::Keeper(KeeperRequest::Damaged { id, offset }), R::Keeper(KeeperResponse::Bytes(it)) => it;
 }

@@ -104,17 +104,10 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
     spawn::blocking(work).await.unwrap_or_default()
 }
 
-/// `None` if this node cannot tell which of its secrets count. An empty answer would mean that they were removed.
-async fn own_secrets(node: &NodeHandle) -> Option<crate::secrets::Secrets> {
-    let secrets = node.replication.own_secrets().await;
-    secrets.inspect_err(|error| tracing::info!(%error, "cannot give secrets to a peer")).ok()
-}
-
 /// `None` if the node shuts down, and for a request with a series of replies.
 async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
     let (jobs, cache) = (node.jobs.clone(), node.cache.clone());
     Some(match question {
-        PeerRequest::Secrets(names) => PeerResponse::Secrets(own_secrets(node).await?.known(&names)),
         PeerRequest::Series { attempt, metric, cut } => {
             PeerResponse::Series(blocking(move || jobs.local_page(attempt, &metric, reported::bounded(cut))).await)
         }
@@ -142,7 +135,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             PeerResponse::Noted
         }
         PeerRequest::Having(ids) => PeerResponse::Having(confirm_blobs(node, ids).await),
-        PeerRequest::Keeper(request) => PeerResponse::Keeper(respond_to_keeper(node, request).await?),
+        PeerRequest::Keeper(request) => PeerResponse::Keeper(respond_to_keeper(node, from, request).await?),
         PeerRequest::CacheHits => PeerResponse::CacheHits(blocking(move || cache.hit_rows()).await),
         PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node.archives, job).await),
         PeerRequest::Removed => {
@@ -165,7 +158,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
         PeerRequest::Environment(question) => PeerResponse::Environment(environments::respond(&jobs, question).await),
         PeerRequest::Erase => PeerResponse::Erased(erase_now(&node.cleanup).await.map(|freed| freed.is_some())),
-        PeerRequest::SecretNames => PeerResponse::SecretNames(own_secrets(node).await?.list()),
+        PeerRequest::Secrets(_) | PeerRequest::SecretNames => return None,
         PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),
@@ -190,9 +183,14 @@ async fn confirm_blobs(node: &NodeHandle, ids: Vec<proto::ContentId>) -> Vec<boo
     node.replication.confirm(ids.into_iter().map(Root::blob)).await
 }
 
-async fn respond_to_keeper(node: &NodeHandle, request: KeeperRequest) -> Option<KeeperResponse> {
+async fn respond_to_keeper(node: &NodeHandle, from: NodeId, request: KeeperRequest) -> Option<KeeperResponse> {
     match request {
         KeeperRequest::Frees(query) => estimate::respond(&node.cleanup, &query).await,
+        KeeperRequest::TakeSecret(id) => {
+            let taken = node.private().take(id, &[from]).await;
+            let is_here = taken.inspect_err(|error| tracing::warn!(%error, "cannot copy a private value")).ok()?;
+            is_here.then_some(KeeperResponse::Done)
+        }
         request => node.keeper.respond(request).await,
     }
 }

@@ -44,6 +44,7 @@ use crate::jobs::tracks::tracking;
 use crate::jobs::{Jobs, Programs};
 use crate::journals::Journals;
 use crate::machine::Machine;
+use crate::private::PrivateValues;
 use crate::replication::{Replication, mending};
 use crate::spawn;
 use crate::sweeps::Sweeps;
@@ -270,11 +271,13 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let shared_directory = config.shared_directory.clone();
     let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables, shared_directory };
     let replication = Arc::new(Replication::new(context.clone(), config.retention.bytes_max));
+    let private = Arc::new(PrivateValues::new(context.clone(), replication.clone(), &seed));
+    crate::jobs::attempt::masks::remove_orphans(&config.home);
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;
     let jobs = Arc::new(Jobs::new(
         context.clone(),
-        replication.clone(),
+        (replication.clone(), private.clone()),
         archives.clone(),
         machine.clone(),
         environments,
@@ -284,8 +287,12 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let cache = Cache::open(context.clone(), jobs.clone(), archives.clone(), config.cache_trust.clone());
     let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
     let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
-    let keeper =
-        Arc::new(crate::keeper::FileKeeper::new(jobs.versions.clone(), config.keeper, config.retention.older_than));
+    let keeper = Arc::new(crate::keeper::FileKeeper::new(
+        jobs.versions.clone(),
+        private.clone(),
+        config.keeper,
+        config.retention.older_than,
+    ));
     let node = NodeHandle {
         membership: Arc::new(Membership::new(context.clone(), exclusion)),
         cleanup: Arc::new(Cleanup::new(
@@ -295,7 +302,12 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
             config.retention,
             Signer::from_seed(seed),
         )),
-        backups: Arc::new(Backups::new(context.clone(), jobs.versions.clone(), Signer::from_seed(seed))),
+        backups: Arc::new(Backups::new(
+            context.clone(),
+            jobs.versions.clone(),
+            private.clone(),
+            Signer::from_seed(seed),
+        )),
         journals: Arc::new(Journals::new(context.clone())),
         sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
         counters: Arc::default(),

@@ -1,12 +1,11 @@
 //! What a node and the commands on its machine share: the data directory, the way to the API, the accounts of the
-//! machine, the Python package on disk, and the rules for the files and variables of a job. With this crate, `cli`
+//! machine, the Python package on disk, and the rules for the files of a job. With this crate, `cli`
 //! needs neither `daemon` nor `server`.
 
 pub mod accounts;
 pub mod api_file;
 pub mod hidden_files;
 pub mod home;
-mod mentions;
 pub mod package_files;
 pub mod private_files;
 pub mod project_file;
@@ -15,7 +14,6 @@ pub mod scripts;
 pub mod sdk;
 pub mod selection;
 pub mod tcp_holder;
-pub mod variables;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

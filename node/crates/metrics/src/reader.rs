@@ -5,7 +5,9 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use proto::model::statistic::MetricNotes;
+use proto::model::track::ErrorNote;
 use proto::model::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
+use proto::private::mask::Masks;
 use rustix::fs::OFlags;
 
 use super::curves::{Curves, Visibility};
@@ -54,6 +56,8 @@ pub fn last_exit(track: &Path) -> io::Result<Option<i32>> {
 pub struct TrackReader {
     track: PathBuf,
     series_path: PathBuf,
+    /// A file with the texts that an exception must not show. It need not exist.
+    masks: Option<PathBuf>,
     series: Option<Series>,
     offset: u64,
     /// The start of a line whose end has not arrived yet.
@@ -83,6 +87,17 @@ pub struct Sealed {
     pub uploads: Uploads,
 }
 
+fn masked(error: ErrorNote, masks: Option<&Path>) -> io::Result<ErrorNote> {
+    let text = match masks.map(std::fs::read_to_string) {
+        Some(Err(missing)) if missing.kind() == io::ErrorKind::NotFound => return Ok(error),
+        Some(text) => text?,
+        None => return Ok(error),
+    };
+    let masks = Masks::new([text.as_str()]);
+    let traceback = error.traceback.iter().map(|line| masks.applied_to(line)).collect();
+    Ok(ErrorNote { message: masks.applied_to(&error.message), traceback, ..error })
+}
+
 impl TrackReader {
     /// Creates a reader for the file `track`, which does not need to exist yet. The data points are written to the file
     /// `series`.
@@ -91,6 +106,7 @@ impl TrackReader {
         Self {
             track: track.to_owned(),
             series_path: series.to_owned(),
+            masks: None,
             series: None,
             offset: 0,
             rest: Vec::new(),
@@ -104,6 +120,12 @@ impl TrackReader {
             replacements: Replacements::default(),
             curves: Curves::default(),
         }
+    }
+
+    /// Masks the lines of the file `masks` in the exception of the job, as they are masked in its log.
+    #[must_use]
+    pub fn masking(self, masks: PathBuf) -> Self {
+        Self { masks: Some(masks), ..self }
     }
 
     /// Reads the new part of the file, up to a limit. Returns whether there was any.
@@ -282,7 +304,7 @@ impl TrackReader {
             Some(TrackLine::Artifact(key, file, mime)) => self.on_artifact(key, file, mime, false),
             Some(TrackLine::Directory(key, directory)) => self.on_artifact(key, directory, String::new(), true),
             Some(TrackLine::Record(record)) => summary.record = record,
-            Some(TrackLine::Error(error)) => summary.error = Some(error),
+            Some(TrackLine::Error(error)) => summary.error = Some(masked(error, self.masks.as_deref())?),
             // The exit code is read separately with `last_exit`.
             Some(TrackLine::Exit(_) | TrackLine::Source(..) | TrackLine::Imported) => {}
             None => summary.left_out = summary.left_out.saturating_add(1),

@@ -518,7 +518,7 @@ pub(crate) fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> St
         UnmetRequirement::Refused => "refused the job before".to_owned(),
         UnmetRequirement::Files => "cannot reach a node that has the job's files".to_owned(),
         UnmetRequirement::Disk => "has too little free disk".to_owned(),
-        UnmetRequirement::Secret(name) => format!("has no secret {name:?}; set it with: fnode secret set {name}"),
+        UnmetRequirement::Secret(name) => format!("cannot reach a node that has the private value {name:?}"),
     }
 }
 

@@ -14,7 +14,7 @@ use proto::GroupId;
 use crate::error::ApiError;
 
 /// The ends of the `POST` routes that may run again.
-const REPEATABLE_POSTS: [&str; 26] = [
+const REPEATABLE_POSTS: [&str; 27] = [
     // They change nothing.
     "/search",
     "/curves",
@@ -24,6 +24,7 @@ const REPEATABLE_POSTS: [&str; 26] = [
     // The second time leaves the same state as the first.
     "/bundles",
     "/blobs",
+    "/shells",
     "/imports",
     "/copies",
     "/uses",

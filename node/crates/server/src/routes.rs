@@ -60,7 +60,8 @@ use api::people::{
 };
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
-use api::submit::secret::SECRET_MAX;
+use api::submit::SECRET_MAX;
+use api::submit::shell::{SHELL_BYTES_MAX, ShellInfo, ShellRequest};
 use api::submit::{EditRequest, RerunRequest, SubmitRequest, SubmitResponse};
 use api::sweep::{
     ExtendRequest, PreviewRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepPreview,
@@ -340,9 +341,10 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/artifacts", Reader, "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
         Route::new(M::GET, "/jobs/{id}/artifacts/{file}", Reader, "Get the content of an artifact", track::artifact),
         Route::new(M::POST, "/runs", Owner, "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
-        Route::new(M::GET, "/secrets", AnyUser, "List the names of the caller's secrets", secrets::list).gives::<SecretNames>(),
-        Route::new(M::PUT, "/secrets/{name}", AnyUser, "Store a secret of the caller", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
-        Route::new(M::DELETE, "/secrets/{name}", AnyUser, "Delete a secret of the caller", secrets::remove).gives::<Done>(),
+        Route::new(M::POST, "/shells", AnyUser, "Store environment variables privately for the jobs of the caller", crate::submission::shells::store).takes::<ShellRequest>().at_most(JSON_MAX + 6 * SHELL_BYTES_MAX).gives::<ShellInfo>(),
+        Route::new(M::GET, "/secrets", AnyUser, "List the secrets of the caller and of its projects", secrets::list).gives::<SecretNames>(),
+        Route::new(M::PUT, "/secrets/{name}", AnyUser, "Store a secret of the caller, or as PROJECT/NAME one of a project", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
+        Route::new(M::DELETE, "/secrets/{name}", AnyUser, "Delete a secret of the caller or of a project", secrets::remove).gives::<Done>(),
     ]
 }
 

@@ -3,12 +3,9 @@
 use api::pipeline::PipelineRequest;
 use api::submit::SubmitRequest;
 use daemon::{NodeError, NodeHandle};
-use proto::Collection;
 use rules::schedule::SCHEDULES;
+pub(crate) use rules::schedule::WORK;
 use serde::{Deserialize, Serialize};
-
-/// The collection with the work of each schedule, by the id of the schedule.
-pub(crate) const WORK: Collection<serde_json::Value> = Collection::json("schedule-work");
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -21,8 +21,6 @@ const ENDINGS: [&str; 4] = ["yaml", "yml", "toml", "json"];
 const USUAL_NAMES: [&str; 2] = ["params", "config"];
 /// A command also names JSON files with data or results. Those with settings have one of these words in their path.
 const JSON_WORDS: [&str; 5] = ["conf", "cfg", "param", "arg", "setting"];
-/// The ends of keys whose values must not be copied into tables and exports.
-const SECRET_WORDS: [&str; 7] = ["token", "password", "secret", "api_key", "apikey", "access_key", "secret_key"];
 /// How the library for TOML passes a date on.
 const TOML_DATE: &str = "$__toml_private_datetime";
 
@@ -33,8 +31,10 @@ fn ending(path: &str) -> &str {
     path.rsplit_once('.').map_or("", |(_, ending)| ending)
 }
 
-pub(crate) fn is_secret(key: &str) -> bool {
-    SECRET_WORDS.iter().any(|word| key.to_lowercase().ends_with(word))
+/// Whether a setting must not be copied into tables and exports. Of a nested key, only the last part counts.
+pub(crate) fn is_secret(key: &str, value: &Value) -> bool {
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    proto::private::credential::credential_in(key.rsplit('.').next().unwrap_or(key), &text).is_some()
 }
 
 pub(crate) fn has_keys(path: &str) -> bool {
@@ -126,7 +126,7 @@ pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<FileSe
 fn join(files: &[(&str, FileSettings)]) -> FileSettings {
     let (mut settings, mut room) = (FileSettings::new(), RECORDED_MAX);
     for (path, own) in files {
-        for (key, value) in own.iter().filter(|(key, _)| !is_secret(key)) {
+        for (key, value) in own.iter().filter(|(key, value)| !is_secret(key, value)) {
             let is_disputed = files.iter().any(|(_, other)| other.get(key).is_some_and(|theirs| theirs != value));
             let name = if is_disputed { format!("{path}.{key}") } else { key.clone() };
             if let Some(left) = room.checked_sub(name.len() + value.to_string().len() + r#""":,"#.len())

@@ -69,6 +69,7 @@ pub(crate) async fn start(
     let name = free_name(node, request.name)?;
     let revisions = BTreeMap::from([(1, draft.finish(&name, &service, 1)?)]);
     rights::check_submission(node, &revisions[&1].spec).await?;
+    submission::check_secrets(node, &caller, &revisions[&1].spec).await?;
     rights::note_target(&name);
     let stored = StoredService { name, service, revisions, state: ServiceState::default(), wake: String::new() };
     save(node, &stored, Some(1)).await?;
@@ -175,6 +176,9 @@ pub(crate) async fn add_revision(
     stored.service.user = user;
     stored.revisions.insert(number, draft.finish(&stored.name, &stored.service, number)?);
     rights::check_submission(node, &stored.revisions[&number].spec).await?;
+    if let Some(caller) = caller {
+        submission::check_secrets(node, caller, &stored.revisions[&number].spec).await?;
+    }
     let target = stored.service.target(&stored.state);
     let percent = request.canary_percent.unwrap_or(100);
     let rest = main_revision(&target).filter(|_| percent < 100).map(|main| (main, 100 - percent));

@@ -15,7 +15,7 @@ use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use daemon::NodeHandle;
 use proto::model::feature::Feature;
-use proto::{ByteSize, GroupSpec, JobRole};
+use proto::{GroupSpec, JobRole};
 use rules::service::routing::ServiceChange;
 use rules::service::{Revision, main_revision};
 use serde_json::{Map, Value, json};
@@ -74,6 +74,7 @@ async fn retrain(
     let (user, origin, secrets) = (training.user.clone(), training.origin.clone(), training.secrets.clone());
     let job = accept(node, None, training, &view, &names).await?.0.id;
     let update = SubmitRequest {
+        user: user.clone(),
         project: stored.service.project.clone(),
         name: format!("update-{name}"),
         command: command(["update", name, &job, &number.to_string(), &revision.created_unix_ms.to_string()]),
@@ -86,9 +87,6 @@ async fn retrain(
     };
     let (_, mut spec) = checked_spec(node, caller, &update, &view, &names).await?;
     (spec.user, spec.origin.only_project) = (user, origin.only_project);
-    if !spec.secrets.is_empty() {
-        spec.near.insert(node.me(), ByteSize(u64::MAX));
-    }
     Feature::Retraining.require(&mut spec.requirement, true);
     accept(node, None, spec, &view, &names).await.map(|_| job)
 }
@@ -143,8 +141,8 @@ async fn training(
         ..RerunRequest::default()
     };
     submission::change(node, &mut spec, changes).await?;
-    submission::check_secrets(&spec.secrets, node, caller)?;
     submission::work::adopt(node, caller, &mut spec).await?;
+    submission::check_secrets(node, caller, &spec).await?;
     Ok(spec)
 }
 

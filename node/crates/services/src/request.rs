@@ -102,6 +102,7 @@ pub(crate) fn inherit(
         }
     }
     options.apply(&mut job);
+    given.shell.iter().for_each(|shell| job.add_shell(shell.clone()));
     if !given.bundle.is_empty() {
         job.set_files(given.bundle, environment, given.checkout);
     }

@@ -46,7 +46,7 @@ pub(crate) struct RevisionDraft {
 }
 
 impl RevisionDraft {
-    /// `request` is complete. `caller` is `None` when an alias has moved: the secrets are then those of `before`.
+    /// `request` is complete. `caller` is `None` when an alias has moved.
     /// `kept` are the models and datasets that the caller has not named again. Names are meant in the project `own`.
     pub(crate) async fn new(
         node: &NodeHandle,
@@ -57,12 +57,15 @@ impl RevisionDraft {
         kept: &[Input],
     ) -> Result<Self, ApiError> {
         check_revision(&request)?;
-        request.job.iter_mut().for_each(|job| server::submission::name_secrets(node, job));
         let mut job = request.job.clone().unwrap_or_default();
         for input in &mut job.inputs {
             input.reference = without_colleagues(node, input.kind.into(), &input.reference, (user, own), kept).await?;
         }
         let mut spec = base_spec(node, caller, (user, own), &job).await?;
+        spec.user = user.to_owned();
+        if let Some(job) = &mut request.job {
+            server::submission::shells::settle_request(node, &mut spec, job).await?;
+        }
         let (mut project, mut made_by) = (String::new(), None);
         let mut written = Vec::new();
         if !request.from_job.is_empty() {
@@ -206,14 +209,13 @@ async fn base_spec(
         command: COMMAND.map(str::to_owned).to_vec(),
         cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
         priority: job.given_priority().unwrap_or(PRIORITY_DEFAULT),
-        secrets: caller.map(|_| job.secrets.clone()).unwrap_or_default(),
         capture: true,
         keep_outputs: false,
         ..job.clone()
     };
     let (view, names) = view(node).await?;
     let (_, spec) = spec_for_any_project(node, caller.unwrap_or(&Caller::Loopback), &request, &view, &names).await?;
-    Ok(GroupSpec { secrets: job.secrets.clone(), ..spec })
+    Ok(spec)
 }
 
 /// Gives `spec` the files and the environment of a finished job, and `written` its models. Returns its id and its project.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import posixpath
-import re
 from concurrent.futures import as_completed
 from pathlib import Path
 from typing import Any, Dict, Iterator, List, Sequence, cast
@@ -47,7 +46,6 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
             job_config.hydra.sweep.dir = remote_dir.as_posix()
     options = OmegaConf.to_container(config.hydra.launcher, resolve=True)
     del options["_target_"]
-    _warn_of_variables(configs, str(options.get("env")))
     limit = options.pop("max_workers", None)
     options["name"] = options.get("name") or config.hydra.job.name
     pool = Pool(submitter.Submitter("hydra.launcher", options), limit)
@@ -115,13 +113,6 @@ def _track(returned: Any) -> None:
     value = returned.return_value
     if is_single(value) and not isinstance(value, (str, bool, type(None))):
         log_metric("objective", value)
-
-
-def _warn_of_variables(configs: Sequence[Any], passed: str) -> None:
-    """A job has other variables than this process, so ``${oc.env:NAME,default}`` would silently get its default."""
-    names = {name for config in configs for name in re.findall(r"oc\.env:\s*(\w+)", OmegaConf.to_yaml(config))}
-    for name in sorted(names.intersection(os.environ) - {"HOME", "PWD", "USER", *re.findall(r"\w+", passed)}):
-        log.warning(f"The jobs do not get the variable {name}; pass it with +hydra.launcher.env=[{name}]")
 
 
 def _job_return(future: Any, config: Any) -> Any:

@@ -13,7 +13,7 @@ import time
 import zlib
 from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple, Union
 
-from .. import _client, _console, _program
+from .. import _client, _console, _program, _shell
 from .._cache.storage import container
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
 from .._functions import EXACT_OPTION, FORMAT_OPTION
@@ -91,6 +91,7 @@ class Submitter:
         words[:0] = FORMAT_OPTION, EXACT_OPTION
         self._project = Project(os.getcwd(), has_files=not options.get("no_bundle"))
         body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)
+        self._prepared_with = dict(os.environ)
         self.job: Dict[str, Any] = _program.request("prepare", os.curdir, body)
         # This default would replace the PYTHONPATH of the node, and ``python -m`` searches the directory anyway.
         if self.job["env"].get("PYTHONPATH") == ".":
@@ -200,6 +201,8 @@ class Submitter:
         }
         job = dict(self.job, id=group, command=[*self.job["command"], tasks[0].name])
         job["env"] = {**job["env"], worker.VARIABLE: self._variable(zlib.compress(pickle.dumps(plan, 4), 1), tasks[0])}
+        changed = _shell.changes(_client.default(), self._prepared_with)
+        job["shell"] = [*job["shell"], changed] if changed else job["shell"]
         job["array"] = f"0-{len(tasks) - 1}" + (f"%{limit}" if limit else "") if len(tasks) > 1 else ""
         try:
             warning = _retry(lambda: _client.default().request("POST", "/jobs", job)).get("warning")

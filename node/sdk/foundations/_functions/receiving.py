@@ -93,7 +93,7 @@ def restore(state: Dict[str, Any]) -> None:
     if not _only_adds:
         for slot, attribute, value in state.get("patches", ()):
             _patch(slot, attribute, value, is_edited)
-        for name, text in state["variables"].items():
+        for name, text in state.get("variables", script.variables_of_caller).items():
             if os.environ.get(name) != text:
                 os.environ[name] = text
         for generator in state["generators"]:

@@ -28,6 +28,8 @@ is_repetition = False
 guest: Any = None
 # The errors of the statements that have failed in the set-up, by the names that these statements use.
 skipped: Dict[str, Exception] = {}
+# The variables that this job has got from its caller. The set-up of the script may replace them with earlier values.
+variables_of_caller: Dict[str, str] = {}
 # The program of the job, which must stay alive, and its arguments.
 _program: Any = None
 _arguments: List[str] = []
@@ -86,6 +88,8 @@ def enter(given: Dict[str, Any]) -> None:
     """Gives this job the path, the arguments and the main module of its caller."""
     global _program, _arguments
     _program, _arguments = sys.modules["__main__"], list(sys.argv)
+    names = os.environ.get("FNODE_FROM_SHELL", "").split()
+    variables_of_caller.update((name, os.environ[name]) for name in names if name in os.environ)
     main = sys.modules["__main__"] = create(given, os.getcwd())
     # The results of child processes name classes of the script by this module.
     sys.modules["__mp_main__"] = main

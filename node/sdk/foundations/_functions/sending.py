@@ -10,7 +10,6 @@ import marshal
 import os
 import pathlib
 import pickle
-import re
 import sys
 import threading
 import types
@@ -22,7 +21,6 @@ from .. import _console
 from .._cache.code import packages
 from .._cache.storage import container
 from .._errors import SubmissionError
-from .._secrets import is_secret
 from . import libraries, pickler, rebuild, receiving, script
 from .pickler import Later
 from .project import Moment, Project, Slot, absolute, namespace
@@ -32,15 +30,6 @@ _ATOMS = (str, bytes, int, float, complex, type(None), pathlib.PurePath, enum.En
 _LOCKS = {type(threading.Lock()): threading.Lock, type(threading.RLock()): threading.RLock}
 # With these, code can read an attribute whose name it does not contain.
 _DYNAMIC = {"getattr", "vars", "dir", "__dict__", "getmembers", "asdict"}
-_SECRET_LENGTH_MIN = 8
-_SETS_VARIABLE = re.compile(r"environ(?:\[([^\]]*)\]\s*=[^=]|\.(?:update|setdefault)\(([^)]*))")
-_SETS_ANY_VARIABLE = re.compile(
-    r"""environ(\[[^"'].*\]\s*=[^=]|\.(update|setdefault)\((?!\s*(\{?\s*["']|\w+=))|\s*\|=)|load_dotenv\("""
-)
-_OF_MACHINE = re.compile(
-    r"(FNODE|FOUNDATIONS|MASTER)_.*|.*(_VISIBLE_DEVICES|WORLD_SIZE)"
-    r"|(.*(LOCAL|NODE|GROUP|ROLE|GLOBAL|WORLD|PMIX?)_)?RANK|(PYTHON|LD_LIBRARY_)?PATH|HOME"
-)
 # Maximum size in bytes of a setting that travels only because corrected code may read it.
 _SETTING_MAX = 2048
 
@@ -99,11 +88,6 @@ class Shipment:
     @functools.cached_property
     def moment(self) -> Moment:
         return self.project.now()
-
-    @functools.cached_property
-    def _secrets(self) -> Dict[str, str]:
-        found = {name: value for name, value in os.environ.items() if is_secret(name, value)}
-        return {name: it for name, it in found.items() if len(it) >= _SECRET_LENGTH_MIN and not os.path.exists(it)}
 
     def pickle(self, value: Any, reference_to: Optional[Callable[[Any], Any]] = None) -> container.PickledValue:
         """:param reference_to: returns a tuple for a part that travels separately. `receiving.locate` reads lists.
@@ -269,7 +253,6 @@ class Shipment:
         state["files"] = moment.files() if sent else {}
         state["left_to_job"], state["patches"] = self._left_to_job, self._patches
         state["libraries"] = libraries.settings(code), seeded, self._kind == "calls"
-        state["variables"] = _variables(moment.later_text if self._runs_set_up() else code, self._names)
         return Later(receiving.restore, state)
 
     def _warn_of_settings(self) -> None:
@@ -311,7 +294,6 @@ class Shipment:
                 if type(value) in _LOCKS:
                     raise TypeError("a lock belongs to its process")
                 pickled = self._pickle(value)
-                self._check_secrets(slot, pickled)
                 self.object_bytes += len(pickled.data)
                 self.array_bytes += pickled.bytes - len(pickled.data)
                 return value
@@ -344,24 +326,13 @@ class Shipment:
         if statements and statements[-1].is_definition:
             return bool(statements[-1].node.decorator_list) and not isinstance(value, (type, types.FunctionType))
         is_mapped = type(value).__name__ == "memmap" and value.mode == "r"
-        _, asks_machine, variables = moment.recipe(slot)
-        needs_caller = any(name in os.environ and not _OF_MACHINE.fullmatch(name) for name in variables)
-        return is_mapped or (asks_machine and not needs_caller and self._is_untouched(slot, value))
+        _, asks_machine, _ = moment.recipe(slot)
+        return is_mapped or (asks_machine and self._is_untouched(slot, value))
 
     def _is_untouched(self, slot: Slot, value: Any) -> bool:
         if self.moment.is_stored(slot):
             return False
         return _is_constant(value) or self.moment.origin(slot) not in self.moment.used
-
-    def _check_secrets(self, slot: Slot, pickled: container.PickledValue) -> None:
-        """Everybody who can read the project can read what travels."""
-        for name, secret in self._secrets.items():
-            if pickled.contains(secret):
-                text = f"`{slot[1]}` contains the secret in ${name}"
-                if self._is_untouched(slot, _value(slot)) and self.moment.statements(slot):
-                    _console.warning_once(f"{text}, so jobs compute it themselves. They need secret={name!r}.")
-                    raise ValueError(text)
-                _console.warning_once(f"{text}, and colleagues can read it in the job. Read it inside the function.")
 
     def _check_left_behind(self, slot: Slot, error: Exception) -> None:
         """The job uses its own value instead. That is right only if the set-up or the call itself makes it."""
@@ -508,52 +479,3 @@ def _is_setting(value: Any) -> bool:
         is_plain = type(value) in (dict, list, tuple, set, *_ATOMS, bool) and sys.getsizeof(value) <= _SETTING_MAX
         return is_plain and len(marshal.dumps(value)) <= _SETTING_MAX
     return False
-
-
-def _variables(code: str, read: Set[str]) -> Dict[str, str]:
-    """The environment variables that this code sets. `read` are the names and words in the code that travels."""
-    names = set(re.findall(r"\w+", str(_SETS_VARIABLE.findall(code))))
-    if _SETS_ANY_VARIABLE.search(code):
-        at_start = script.read("/proc/self/environ").split(b"\0")
-        names.update(it for it in read & os.environ.keys() if os.fsencode(f"{it}={os.environ[it]}") not in at_start)
-        _console.warning_once(
-            "The program sets environment variables under computed names. Jobs get only those that the function "
-            "names. Pass others with env=."
-        )
-    found = {it: os.environ[it] for it in sorted(names) if it in os.environ and not _OF_MACHINE.fullmatch(it)}
-    for name in [name for name, value in found.items() if is_secret(name, value)]:
-        del found[name]
-        _console.warning_once(
-            f"${name} looks like a secret, so its value does not travel. Pass secret={name!r}, or env= if it is none."
-        )
-    return found
-
-
-@functools.lru_cache(maxsize=1)
-def _own_path(project: Project, entries: Tuple[str, ...]) -> List[str]:
-    """The entries of `sys.path` that a job has in its directory."""
-    own = [os.path.realpath(it) for it in entries if packages.of_file(os.path.join(it, "module.py"), "") is None]
-    return [path for path in map(project.relative, own) if path is not None]
-
-
-@functools.lru_cache(maxsize=1 << 14)
-def _names_in(code: types.CodeType) -> Tuple[Set[str], List[str], List[str], List[str]]:
-    """All names and words in the code, the globals that it reads and assigns, and the modules that it may import."""
-    names: Set[str] = set()
-    reads, writes, imports = [], [], []
-    for inner in pickler.codes(code):
-        texts = [it for it in inner.co_consts if isinstance(it, str)]
-        names.update(inner.co_names, filter(str.isidentifier, texts))
-        if "query" in inner.co_names:
-            reads += re.findall(r"@(\w+)", " ".join(texts))
-        if "import_module" in inner.co_names:
-            imports += texts
-        steps = [step for step in dis.get_instructions(inner) if step.opname != "EXTENDED_ARG"]
-        for at, step in enumerate(steps):
-            if step.opname in ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"):
-                reads.append(step.argval)
-            elif step.opname == "STORE_GLOBAL":
-                writes.append(step.argval)
-            elif step.opname == "IMPORT_NAME":
-                imports.append("." * steps[at - 2].argval + step.argval)
-    return names, reads, writes, imports

@@ -172,7 +172,7 @@ def _parser() -> argparse.ArgumentParser:
     which.add_argument("--whole", action="store_true", help="Also copy the submitted files")
     which.add_argument("--submitted", action="store_true", help="Copy the files as they were submitted")
     add(verbs, "files", "List the files of a job", _files, None)
-    secret = commands.add_parser("secret", description="Manage your secrets. The token needs --secrets", **style)
+    secret = commands.add_parser("secret", description="Manage your secrets, and those of projects", **style)
     verbs = secret.add_subparsers(metavar="COMMAND", required=True)
     for name, method, summary in (
         ("set", "PUT", "Store a secret from standard input"),
@@ -180,6 +180,7 @@ def _parser() -> argparse.ArgumentParser:
     ):
         one = add(verbs, name, summary, _change_secret)
         one.add_argument("name", metavar="NAME", help="The variable in which jobs get it with --secret NAME")
+        one.add_argument("--project", metavar="NAME", help="The project that owns the secret, in place of you")
         one.set_defaults(method=method)
     add(verbs, "list", "List the names of your secrets", _secrets)
     _add_sessions(lambda *arguments: add(commands, *arguments))
@@ -310,7 +311,8 @@ def _change_secret(options: argparse.Namespace) -> None:
     if options.method == "PUT":
         given = getpass.getpass("value: ") if sys.stdin.isatty() else text.decode(sys.stdin.buffer.read())
         value = re.sub(r"\r?\n\Z", "", given).encode()
-    done = _connect().request(options.method, "/secrets/" + _client.segment(options.name), value)
+    name = f"{options.project}/{options.name}" if options.project else options.name
+    done = _connect().request(options.method, "/secrets/" + _client.segment(name), value)
     _print(options.json, done, done["done"])
 
 
@@ -355,7 +357,7 @@ def _submit(arguments: list[str]) -> int:
         print(_SUBMIT_HELP)
         return 0
     client = _connect()
-    submission = submit.Submission(transport.shared(), {"arguments": submit.with_local_values(arguments, _say)}, _say)
+    submission = submit.Submission(transport.shared(), {"arguments": submit.with_local_values(arguments)}, _say)
     plan = submission.plan
     if "help" in plan:
         print(plan["help"], end="")

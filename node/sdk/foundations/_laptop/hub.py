@@ -26,6 +26,7 @@ def _download(client: Client, request: dict[str, Any], kind: str, address: str, 
     command = ["sh", "-c", '"$FNODE_BIN" "$@"', "sh", kind, "add", address]
     job = {"name": "download", "command": command, "project": request["project"], "secrets": request["secrets"]}
     job["env"] = {name: value for name, value in request["env"].items() if name.startswith("HF_")}
+    job["shell"] = request["shell"]
     found = client.request("POST", "/jobs", job)
     say(f"job {found['id']} fetches {address} for the cluster")
     while found["state"] in ("queued", "preparing", "running"):

@@ -34,7 +34,7 @@ def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
         body = {"arguments": arguments, "is_run": True, "directories": directories}
         with contextlib.suppress(ConfigurationError):
             arguments = submit.Submission(transport, body, say).plan.get("arguments", arguments)
-    arguments = submit.with_local_values(arguments, say)
+    arguments = submit.with_local_values(arguments)
     submission = submit.Submission(transport, {"arguments": arguments, "is_run": True, "has_sessions": True}, say)
     plan, client = submission.plan, _client.default()
     if "help" in plan:

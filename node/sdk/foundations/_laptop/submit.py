@@ -7,10 +7,10 @@ import posixpath
 import re
 from typing import Any, Sequence
 
-from .. import _client, _console, _project
+from .. import _client, _console, _project, _shell
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, desk, fetched, hub, listing, plans, slips, text, upload, variables
+from . import checkout, desk, fetched, hub, listing, plans, slips, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -75,6 +75,7 @@ class Submission:
         source = self._source(root)
         is_unrelated = source == "option" and self.plan["no_bundle"]
         self._destination = (request["project"], source, None if is_unrelated else root)
+        _shell.add_to(self._client, request, root, self._entries)
         with _project.storing(*self._destination):
             hub.provide(self._client, request, self._say)
             self._transport.repeat(lambda: self._complete(root))
@@ -108,26 +109,13 @@ class Submission:
         return answer
 
     def _complete(self, root: str) -> None:
-        """Sends the files, and lets the node choose the variables and the earlier results that the job gets."""
+        """Sends the files, and lets the node choose the earlier results that the job gets."""
         self._send_files()
         request, is_sweep = self.plan["request"], self._body.get("is_template", False)
-        # Foundations adds the job's directory, which must not hide the user's own path.
-        adds_root = "submission" in self._body and request["env"].get("PYTHONPATH") == "."
-        job = dict(
-            request, env={name: it for name, it in request["env"].items() if name != "PYTHONPATH" or not adds_root}
-        )
-        body = {"job": job, "is_sweep": is_sweep, "variables": [name for name in os.environ if name.isascii()]}
+        body = {"job": request, "is_sweep": is_sweep}
         found = fetched.among(root, self._entries)
         body["fetched"] = {listing.to_manifest(path): origin for path, origin in found.items()}
-        try:
-            answer = self._client.request("POST", "/laptop/preparations", body)
-        except RefusedError as error:
-            if error.status != 404:
-                raise
-            return self._say("warning: the node is too old to pass your variables; name them with --env, or upgrade it")
-        variables.apply(request, root, answer["variables"], answer["private_variables"], self._say)
-        if adds_root and "." not in request["env"]["PYTHONPATH"].split(":"):
-            request["env"]["PYTHONPATH"] += ":."
+        answer = self._client.request("POST", "/laptop/preparations", body)
         for warning in answer["warnings"]:
             self._say("warning: " + warning)
         for path in answer["left_out"]:
@@ -193,23 +181,17 @@ class Submission:
             request["checkout"]["diff"]["content"] = self._entries[checkout.DIFF_FILE].content
 
 
-def with_local_values(arguments: Sequence[str], say: Say) -> list[str]:
-    """The arguments of ``fnode submit``, with the values of the variables and files of this machine that they name."""
+def with_local_values(arguments: Sequence[str]) -> list[str]:
+    """The arguments of ``fnode submit``, with the contents of the files of this machine that they name."""
     words, rest = [], list(arguments)
     while rest and rest[0] != "--":
         word = rest.pop(0)
         name, has_value, value = word.partition("=")
-        if name not in ("--env", "--params", "--packages", "--checkpoint", "--chdir") or not (has_value or rest):
+        if name not in ("--params", "--packages", "--checkpoint", "--chdir") or not (has_value or rest):
             words.append(word)
             continue
         value = value if has_value else rest.pop(0)
-        if name == "--env" and "=" not in value and value in os.environ:
-            if re.search("(^|_)(TOKENS?|SECRET|PASSWORD|KEY|CREDENTIALS)(_|$)", value) and "DISABLE" not in value:
-                say(f"warning: everybody who can see the job can read {value}; use --secret {value}")
-            value += "=" + os.environ[value]
-        elif name == "--env" and "=" not in value:
-            raise ConfigurationError(f"--env {value}: no such variable is set here; set it, or write KEY=VALUE")
-        elif name == "--params" and not value.lstrip().startswith(("{", "[")):
+        if name == "--params" and not value.lstrip().startswith(("{", "[")):
             if os.path.isfile(value) and os.path.getsize(value) > _PARAMETERS_MAX:
                 raise ConfigurationError(f"{value} has more than 128 KiB; put it into the directory instead")
             value = text.read(value)
@@ -227,7 +209,7 @@ def request(name: str, path: str, body: dict[str, Any] | None) -> Any:
     try:
         if body is None:
             return plans.read_configuration(transport, name, path, _say_in_python)
-        body = dict(body, options=with_local_values(body.get("options", []), _say_in_python))
+        body = dict(body, options=with_local_values(body.get("options", [])))
         listing.directory(path)
         values = {"submission": body, "is_template": name == "prepare"}
         submission = Submission(transport, values, _say_in_python, os.path.abspath(path))

@@ -16,7 +16,7 @@ import threading
 import time
 from contextlib import contextmanager
 
-from .. import _client, _console, _context
+from .. import _client, _console, _context, _shell
 from .._cache.storage.entry_files import loads_without_call
 from .._errors import DaemonError, RemoteException, SubmissionError
 from .._functions import FORMAT_VARIABLE
@@ -90,6 +90,7 @@ class ParallelRun(GraphRun):
         self._run_number = run_number
         self._graph_key = graph_key
         self._warm_variables = warm_parts.variables()
+        self._changed_variables = _shell.changes(_client.default(), _shell.at_start())
         self._changed = threading.Condition(threading.RLock())
         self._waiting: Dict[str, Stage] = {stage.uuid(): stage for stage in self._stages}
         self._parts: Dict[str, PartJob] = {}
@@ -450,6 +451,7 @@ class ParallelRun(GraphRun):
             "command": ["python", "-m", "foundations._stages", "--stage", stage.function_name()],
             "env": {part.TASK_VARIABLE: json.dumps(task), FORMAT_VARIABLE: "2", **self._warm_variables},
             "reads": [key for key, _ in largest],
+            "shell": self._changed_variables,
         }
         with self._changed:
             if job.is_abandoned:

@@ -69,7 +69,7 @@ def start(job: Dict[str, Any], definition: Dict[str, Any], max_trials: Optional[
     sweep = submit(dict(job, cpu_milli=max(1, job["cpu_milli"] - _DRIVER_CPU_MILLI)), definition)
     # It needs the code, the packages and the data of the trials, but neither their resources nor their limits.
     shared = "user project bundle checkout environment python image no_entrypoint labels nodes data inputs secrets"
-    driver = {name: job[name] for name in shared.split() if name in job}
+    driver = {name: job[name] for name in [*shared.split(), "shell"] if name in job}
     driver.update(id=driver_id(sweep.id), cpu_milli=_DRIVER_CPU_MILLI, name=(job["name"] or "sweep") + " generator")
     driver["env"] = {name: value for name, value in job["env"].items() if name != "FNODE_WARM"}
     driver["command"] = ["python", "-m", __name__, sweep.id, *([] if max_trials is None else [str(max_trials)])]

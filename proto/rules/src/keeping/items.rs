@@ -7,6 +7,7 @@ use proto::model::blob::ContentId;
 use proto::model::fields::EXPIRED;
 use proto::model::id::GroupId;
 use proto::model::job::{BundleRef, GroupSpec, JobState};
+use proto::private::shell::ShellRef;
 use serde::{Deserialize, Serialize};
 
 use super::CLOCK_TOLERANCE_MS;
@@ -32,6 +33,8 @@ pub struct Root {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ItemKind {
     Secret,
+    /// The variables of a shell.
+    Variables,
     Model,
     Dataset,
     Workspace,
@@ -77,6 +80,11 @@ impl Root {
     #[must_use]
     pub fn manifest(id: ContentId) -> Self {
         Self { id, form: Form::Manifest }
+    }
+
+    #[must_use]
+    pub fn secret(id: ContentId) -> Self {
+        Self { id, form: Form::Secret }
     }
 
     #[must_use]
@@ -145,7 +153,8 @@ impl Item {
     /// Whether a job cannot go on without it. Its repair comes first, and does not wait for a node that is away.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
-        self.need.is_in_use && matches!(self.kind, ItemKind::Code | ItemKind::Checkpoint | ItemKind::Pin)
+        self.need.is_in_use
+            && matches!(self.kind, ItemKind::Code | ItemKind::Variables | ItemKind::Checkpoint | ItemKind::Pin)
     }
 }
 
@@ -154,6 +163,11 @@ impl Item {
 pub fn of_group(group: GroupId, record: &GroupRecord, need: Need) -> Vec<Item> {
     let Some(spec) = record.submitted.as_ref().map(|submitted| &submitted.spec) else { return Vec::new() };
     let mut items = Vec::from_iter(spec.bundle.map(|code| Item::of_bundle(ItemKind::Code, code, group, need)));
+    if let Some(id) = spec.shell().and_then(ShellRef::content_id) {
+        // A backup without secrets lacks them, and only a rerun needs those of a finished job.
+        let need = need.optional_if(record.is_finished());
+        items.push(Item { root: Root::secret(id), kind: ItemKind::Variables, bytes: 0, key: group, need });
+    }
     let input = |bundle| Item::of_bundle(ItemKind::Input, bundle, group, need.optional_if(true));
     let resumed = spec.options.resume.iter().flat_map(|resume| &resume.checkpoints);
     items.extend(resumed.filter(|_| record.tally.completed == 0).map(|it| input(it.bundle)));

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub const SCHEDULES: Collection<Schedule> = Collection::json("schedules");
 /// The rows by their slots, in one collection for the id of each schedule.
 pub const HISTORIES: Collection<Row> = Collection::json("schedule-history");
+/// What each schedule runs, by the id of the schedule.
+pub const WORK: Collection<serde_json::Value> = Collection::json("schedule-work");
 pub const SCHEDULES_MAX: usize = 1_000;
 
 /// Number of rows for ticks, and for runs that users start. They do not share slots, because different nodes write them.

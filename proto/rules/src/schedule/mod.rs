@@ -4,7 +4,7 @@
 mod documents;
 mod firing;
 
-pub use documents::{HISTORIES, Row, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Verdict};
+pub use documents::{HISTORIES, Row, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Verdict, WORK};
 pub use firing::{Orders, RunState, SETTLE_MS, Start, UNFINISHED_MAX, firing_order, turn_unix_ms};
 
 #[cfg(test)]

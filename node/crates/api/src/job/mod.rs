@@ -269,7 +269,7 @@ pub struct JobDetails {
     /// Versions that the job has made.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub made: Vec<super::version::VersionLink>,
-    /// Environment variables of the job.
+    /// The environment variables of the job that are not private.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
     /// Names of the secrets that the job receives.

@@ -11,6 +11,7 @@ use proto::text::shell::is_plain;
 
 use crate::error::ErrorBody;
 use crate::submit::SubmitRequest;
+use crate::submit::shell::ShellInfo;
 pub use entrances::Entrance;
 pub use table::OPTIONS;
 
@@ -116,6 +117,7 @@ impl Options {
         for word in words.iter().map(AsRef::as_ref) {
             let (name, text) = word.split_once('=').unwrap_or((word, "true"));
             let option = name.strip_prefix("--").and_then(JobOption::named);
+            let option = option.or((entrance.is_change && name == table::SHELL.flag).then_some(&table::SHELL));
             let option = option.filter(|option| option.is_flag() || name != word).ok_or_else(|| {
                 ErrorBody::bad_input(format!("{name:?} is no option with a value"), "write for example --gpus=1")
             })?;
@@ -177,6 +179,14 @@ impl Options {
     #[must_use]
     pub fn then(mut self, later: &Self) -> Self {
         self.0.extend_from_slice(&later.0);
+        self
+    }
+
+    /// The options of a change for the node. They have the stored `shell` in place of each `--env NAME`.
+    #[must_use]
+    pub fn with_shell(mut self, shell: &ShellInfo) -> Self {
+        self.0.retain(|(option, value)| option.name != "env" || value.as_ref().is_none_or(|text| text.contains('=')));
+        self.0.push((&table::SHELL, Some(proto::version::to_text(shell))));
         self
     }
 

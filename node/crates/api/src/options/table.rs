@@ -6,6 +6,7 @@ use proto::model::place::VARIABLES;
 
 use super::values::{self, seconds_text, size_text, text, word_text};
 use super::{Access, JobOption};
+use crate::submit::shell::ShellChoice;
 use crate::submit::{Choices, EnvironmentRuleOption, Packages, SubmitRequest, check_variable};
 use crate::version::AssetKind;
 
@@ -205,13 +206,12 @@ options! {
             },
             job.job_inputs.clone()
         ),
-        /// Environment variable for the job; KEY alone passes your own value; repeatable
+        /// Environment variable for the job, which its readers can see. KEY alone passes your own value privately, even
+        /// if it would stay behind. With none, the job gets nothing else of your shell; repeatable
         "env" "KEY[=VALUE]" => repeatable!(
-            |job, given| match given {
-                Some(given) => job.env.extend([values::variable(given)?]),
-                None => job.env.retain(|name, value| !is_users(name, value)),
-            },
+            |job, given| set_variable(job, given)?,
             job.env.iter().filter(|(name, value)| is_users(name, value)).map(|(name, value)| format!("{name}={value}"))
+                .chain(job.shell_choice.named.iter().cloned())
         ),
         /// Secret that the job receives as an environment variable (see fnode secret set); repeatable
         "secret" "NAME" => list!(secrets, values::secret_name, String::clone),
@@ -309,6 +309,45 @@ options! {
         /// Send a signal before the timeout, for example USR1@10m. A job that has got it never counts as completed
         "signal" "SIGNAL@DURATION" => optional!(signal, values::signal, |it| format!("{}@{}", it.name, seconds_text(&it.before_s))),
     }
+}
+
+/// Carries the shell of a client to the node in a change of earlier work. No user gives it, so it is not in the table.
+pub(super) static SHELL: JobOption = JobOption {
+    name: "shell",
+    flag: "--shell",
+    value_name: "JSON",
+    heading: "",
+    help: "",
+    access: Access {
+        is_repeatable: true,
+        set: |job, given| {
+            job.add_shell(serde_json::from_str(given.unwrap_or_default()).map_err(|error| error.to_string())?);
+            Ok(())
+        },
+        get: |_| Vec::new(),
+    },
+};
+
+/// Applies a value of `--env`.
+fn set_variable(job: &mut SubmitRequest, given: Option<&str>) -> Result<(), String> {
+    match given {
+        None => {
+            job.env.retain(|name, value| !is_users(name, value));
+            job.shell.clear();
+            job.shell_choice = ShellChoice { has_no_others: true, ..ShellChoice::default() };
+        }
+        Some(name) if !name.contains('=') && name != super::NONE => {
+            values::variable(&format!("{name}="))?;
+            job.env.remove(name);
+            job.shell_choice.named.insert(name.to_owned());
+        }
+        Some(text) => {
+            let (name, value) = values::variable(text)?;
+            job.shell_choice.named.remove(&name);
+            job.env.insert(name, value);
+        }
+    }
+    Ok(())
 }
 
 /// Whether the variable belongs to `--env`, and not to the node or to another option.

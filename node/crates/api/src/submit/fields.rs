@@ -113,9 +113,10 @@ impl SubmitRequest {
     fn check_size(&self) -> Result<(), ErrorBody> {
         let pairs = |map: &BTreeMap<String, String>| map.iter().map(|(key, value)| key.len() + value.len()).sum();
         let texts = |set: &BTreeSet<String>| set.iter().map(String::len).sum();
-        let parts: [usize; 7] = [
+        let parts: [usize; 8] = [
             self.command.iter().map(String::len).sum(),
             pairs(&self.env),
+            self.shell.iter().map(|shell| pairs(&shell.shown) + texts(&shell.replaces)).sum(),
             pairs(&self.labels),
             texts(&self.nodes),
             texts(&self.data),

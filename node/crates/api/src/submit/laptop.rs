@@ -73,8 +73,6 @@ pub struct PreparationRequest {
     pub job: SubmitRequest,
     /// Whether trials or calls are made from the job.
     pub is_sweep: bool,
-    /// The names of the laptop's environment variables.
-    pub variables: Vec<String>,
     /// The job from which each path of the bundle was fetched.
     pub fetched: BTreeMap<String, String>,
 }
@@ -82,10 +80,6 @@ pub struct PreparationRequest {
 /// What the laptop changes before it submits the job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PreparationResponse {
-    /// The variables that the job may read. It gets those whose values are harmless.
-    pub variables: Vec<String>,
-    /// Further variables that it may read, and that are only named to the user.
-    pub private_variables: Vec<String>,
     /// The paths of the bundle that the job must not get.
     pub left_out: Vec<String>,
     pub warnings: Vec<String>,

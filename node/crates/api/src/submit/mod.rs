@@ -10,7 +10,7 @@ mod nodes;
 mod outside;
 mod rerun;
 mod saving;
-pub mod secret;
+pub mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +34,7 @@ pub use fields::check_text;
 pub use fields::{check_label, check_places, check_project, check_secret, check_variable, parse_array};
 pub use gpus::{check_gpu_model, check_gpu_vendor};
 pub use nodes::{EngineOption, NodeCountInfo, RankInfo};
+use shell::{ShellChoice, ShellInfo};
 
 pub use proto::reuse::CACHE_MODE;
 pub use rerun::RerunRequest;
@@ -55,6 +56,8 @@ pub const RETRIES_MAX: u32 = 1_000;
 pub const PRIORITY_MAX: i32 = 1_000_000;
 /// Maximum length of the names of jobs, projects, labels, tags, variables and secrets, in bytes.
 pub const NAME_MAX: usize = 256;
+/// Maximum length of a secret in bytes. It must fit into an environment variable.
+pub const SECRET_MAX: usize = 64 << 10;
 /// Maximum number of dependencies of a submission.
 pub const AFTER_MAX: usize = 1_000;
 /// Maximum size of all texts of a specification together, in bytes. The specification must fit into one event of the
@@ -109,15 +112,21 @@ pub struct SubmitRequest {
     /// Outputs of other jobs, each as `[PATH=]JOB[:PATTERN]`. The default path is `inputs/JOB`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub job_inputs: Vec<String>,
-    /// Environment variables.
+    /// Environment variables. Everybody who can read the job sees their values.
     pub env: BTreeMap<String, String>,
+    /// Private environment variables: answers of `POST /shells`. If there are several, earlier values have precedence.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shell: Vec<ShellInfo>,
+    /// Only for clients, which must not send it.
+    #[serde(skip_serializing_if = "ShellChoice::is_default")]
+    pub shell_choice: ShellChoice,
     /// Environment variables for the installation of the packages.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub build_env: BTreeMap<String, String>,
     /// Extras of the project that are installed, too.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub extras: BTreeSet<String>,
-    /// Names of secrets. The node that runs the job adds them to its environment variables.
+    /// Names of secrets of the user or the project. The job gets them as environment variables.
     pub secrets: BTreeSet<String>,
     /// Indices of an array, such as `1-1000` or `1,5,7-9`. With `1-1000%4`, at most 4 jobs run at a time. Empty: a
     /// single job.
@@ -383,7 +392,9 @@ impl SubmitRequest {
             extras: options.extras.clone().unwrap_or_default(),
             job_inputs: options.job_inputs.iter().flatten().map(job_input).collect(),
             env: spec.env.clone(),
-            secrets: spec.secrets.clone(),
+            shell: options.shell.iter().flatten().map(Into::into).collect(),
+            shell_choice: ShellChoice::default(),
+            secrets: spec.secret_variables().map(str::to_owned).collect(),
             array: options
                 .array_limit
                 .map_or_else(|| spec.array.to_string(), |limit| format!("{}%{limit}", spec.array)),

@@ -108,6 +108,7 @@ impl SubmitRequest {
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),
             build_env: Some(self.build_env.clone()).filter(|all| !all.is_empty()),
+            shell: (!self.shell.is_empty()).then(|| self.shell.iter().map(Into::into).collect()),
             array_limit: parse_array(&self.array)?.1,
             ..self.node_options()?
         };

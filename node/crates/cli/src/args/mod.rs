@@ -416,27 +416,26 @@ pub struct SdkInstallArgs {
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub enum SecretCommand {
-    /// Store a secret on this node. Its value is read from standard input or from a file
+    /// Store a secret of yours, or of a project. Its value is read from standard input or from a file
     #[command(after_help = "\
-            A secret is stored on the node where it is set. It is never written to the journal or shown in a list.\n\
-            Set it on the node where you submit jobs with --secret NAME.\n\n\
+            A secret works on every node. It is never written to the journal or shown in a list.\n\
+            A job with --secret NAME gets the value of its user, or else that of its project.\n\n\
             EXAMPLES:\n  \
             fnode secret set HF_TOKEN < token.txt\n  \
-            fnode secret set HF_TOKEN --file token.txt")]
+            fnode secret set HF_TOKEN --project vision --file token.txt")]
     Set(SecretSetArgs),
-    /// List the names of the secrets on this node
+    /// List the names of your secrets, and those of your projects
     #[command(after_help = "EXAMPLES:\n  fnode secret list\n  fnode secret list --json")]
     List,
-    /// Delete a secret from this node
+    /// Delete a secret
     #[command(after_help = "EXAMPLES:\n  fnode secret remove HF_TOKEN\n  fnode secret list")]
     Remove(SecretNameArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct SecretSetArgs {
-    /// Name of the secret, and of the environment variable in jobs
-    #[arg(value_name = "NAME", value_parser = values::secret_name)]
-    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) secret: SecretNameArgs,
     /// Read the value from this file instead of standard input
     #[arg(long, value_name = "PATH")]
     pub(crate) file: Option<PathBuf>,
@@ -444,9 +443,12 @@ pub struct SecretSetArgs {
 
 #[derive(Debug, Args)]
 pub struct SecretNameArgs {
-    /// Name of the secret
-    #[arg(value_name = "NAME", value_parser = values::secret_name)]
+    /// Name of the secret, and of the environment variable in jobs. PROJECT/NAME is that of a project
+    #[arg(value_name = "NAME")]
     pub(crate) name: String,
+    /// The project that owns the secret [default: none, so that it is your own]
+    #[arg(long, value_name = "NAME", value_parser = values::project)]
+    pub(crate) project: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

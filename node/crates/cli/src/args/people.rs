@@ -189,8 +189,8 @@ pub enum TokenCommand {
     /// Print a new token, which works on every node. It is shown only once
     #[command(
         after_help = "Programs get the token in FNODE_TOKEN, MLFLOW_TRACKING_TOKEN or Authorization: Bearer.\n\n\
-                            EXAMPLES:\n  fnode token create ci --project vision --scope write --ttl 30d\n  \
-                            fnode token create laptop --user ada --secrets    an admin creates a personal token for ada"
+                            EXAMPLES:\n  fnode token create ci --project vision --secrets=false --ttl 30d\n  \
+                            fnode token create laptop --user ada    an admin creates a personal token for ada"
     )]
     Create(TokenArgs),
     /// List the tokens that you manage
@@ -217,9 +217,9 @@ pub struct TokenArgs {
     /// The user as whom the token acts. Only admins may name another one
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
-    /// Let the token set and use the secrets of its user
-    #[arg(long)]
-    pub(crate) secrets: bool,
+    /// Whether the token may set and use the secrets of its user [default: true, unless it only reads]
+    #[arg(long, value_name = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) secrets: Option<bool>,
     /// Time for which the token is valid
     #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = values::period)]
     pub(crate) ttl: Duration,

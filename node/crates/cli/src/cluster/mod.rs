@@ -406,8 +406,8 @@ fn node_text(node: &NodeStatus) -> String {
 pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         SecretCommand::Set(args) => {
+            let path = secret_path(&args.secret)?;
             let value = read_secret(&args)?;
-            let path = format!("/secrets/{}", segment(&args.name));
             let response = client.send_bytes(Method::PUT, &path, "application/octet-stream", value).await?;
             print_done(&client.read_json(response).await?, output)
         }
@@ -416,15 +416,22 @@ pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: P
             output.finish(&names, |names| names.names.join("\n"))
         }
         SecretCommand::Remove(args) => {
-            let path = format!("/secrets/{}", segment(&args.name));
+            let path = secret_path(&args)?;
             print_done(&client.delete(&path).await?, output)
         }
     }
 }
 
+fn secret_path(args: &crate::args::SecretNameArgs) -> Result<String, CliError> {
+    let variable = proto::private::secret::SecretKey::parse(&args.name).variable;
+    crate::values::secret_name(&variable).map_err(CliError::Wrong)?;
+    let name = args.project.as_ref().map_or_else(|| args.name.clone(), |project| format!("{project}/{}", args.name));
+    Ok(format!("/secrets/{}", segment(&name)))
+}
+
 /// Reads the value, without the line break that editors and `echo` add.
 fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
-    let max = api::submit::secret::SECRET_MAX as u64 + 2;
+    let max = api::submit::SECRET_MAX as u64 + 2;
     let mut value = Vec::new();
     let (path, read) = match &args.file {
         Some(path) => {
@@ -443,7 +450,7 @@ fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
     if value.ends_with(b"\n") {
         value.pop();
     }
-    if value.len() > api::submit::secret::SECRET_MAX {
+    if value.len() > api::submit::SECRET_MAX {
         return Err(CliError::usage(
             "the value is longer than 64 KiB",
             "store a file on the nodes and use its path with --data",

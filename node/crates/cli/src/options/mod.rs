@@ -11,7 +11,6 @@ use proto::ByteSize;
 
 use super::error::CliError;
 use super::output::say;
-use super::values;
 
 /// Maximum size of parameters, because they are stored in the log.
 const PARAMS_MAX: u64 = 128 << 10;
@@ -38,12 +37,14 @@ pub(crate) fn arguments(entrance: &'static Entrance) -> impl Iterator<Item = Arg
     })
 }
 
-/// Gives `--env KEY` the value that it has in this process.
+/// Lets `--build-env KEY` stand for the job's own variable, which must be set in this process.
 fn completed(option: &JobOption, text: &str) -> Result<String, String> {
-    if matches!(option.name, "env" | "build-env") && !text.contains('=') && text != "none" {
-        values::own_variable(text)
-    } else {
-        Ok(text.to_owned())
+    if option.name != "build-env" || text.contains('=') || text == "none" {
+        return Ok(text.to_owned());
+    }
+    match std::env::var_os(text) {
+        Some(_) => Ok(format!("{text}={}", api::submit::shell::own_value(text))),
+        None => Err("no such variable is set here; export it, or write KEY=VALUE".to_owned()),
     }
 }
 

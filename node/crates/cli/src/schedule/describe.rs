@@ -46,12 +46,16 @@ fn first_fields(details: &ScheduleDetails) -> Vec<(&'static str, String)> {
     lines
 }
 
-/// The names of the variables that the schedule has stored. They outlast the shell from which they came.
+/// The variables that the schedule has stored. They outlast the shell from which they came.
 fn variables(details: &ScheduleDetails) -> String {
     let steps = details.pipeline.iter().flat_map(|pipeline| &pipeline.definition.steps).map(|step| &step.job);
-    let names = details.job.iter().chain(steps).flat_map(|job| job.env.keys().map(String::as_str));
-    let names: BTreeSet<&str> = names.filter(|name| local::variables::is_of_user(name)).collect();
-    Vec::from_iter(names).join(", ")
+    let mut parts = BTreeSet::new();
+    for job in details.job.iter().chain(steps) {
+        let given = job.env.keys().filter(|name| !proto::private::machine::is_of_machine(name));
+        parts.extend(given.chain(job.shell.iter().flat_map(|shell| shell.shown.keys())).cloned());
+        parts.extend(job.shell.iter().map(|shell| format!("those of the shell of {}", shell.user)));
+    }
+    Vec::from_iter(parts).join(", ")
 }
 
 /// Every run gets the files of that time, however the directory has changed since.

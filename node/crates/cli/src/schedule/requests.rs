@@ -8,7 +8,6 @@ use crate::args::{ScheduleOptions, SubmitArgs};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::options::of_values;
-use crate::output::say;
 use crate::pipeline::{Choices, chosen, request_of_file};
 use crate::submit::prepare::{WorkKind, prepare};
 use crate::submit::{self, changes, sbatch};
@@ -125,13 +124,6 @@ async fn pipeline(
         let earlier_params = old.map(|old| chosen(&old.definition.params, &old.definition.chosen)).unwrap_or_default();
         let choices = Choices { params, earlier_params, name, project, ..Choices::default() };
         let new = request_of_file(client, &file, &choices, is_quiet).await?;
-        let steps = old.iter().flat_map(|old| &old.definition.steps).filter_map(|old| {
-            let same = new.definition.steps.iter().find(|step| step.name == old.name)?;
-            Some((&old.job, &same.job))
-        });
-        if let Some(changes) = local::variables::changes_of_pipeline(steps) {
-            say(&format!("fnode: {changes}"));
-        }
         return Ok(Some(new));
     }
     if !params.is_empty() {

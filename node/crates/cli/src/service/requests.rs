@@ -4,17 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::args::{PolicyOptions, RevisionOptions, ScalingOptions};
-use crate::client::{Client, segment};
+use crate::client::Client;
 use crate::error::CliError;
 use crate::jobs::find_job::find_job;
-use crate::output::{clean, say};
+use crate::output::say;
 use crate::submit::changes;
 use crate::submit::prepare::{WorkKind, prepare};
-use api::job::JobDetails;
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
 use api::submit::{Packages, SubmitRequest};
-use api::version::AssetDetails;
-use local::variables::is_of_user;
 
 const MANIFEST: &str = "foundations_package_manifest.yaml";
 
@@ -28,10 +25,7 @@ pub async fn first(
     let (user, project, command) = (crate::named_user(), project.to_owned(), options.command.clone());
     let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
     crate::options::with_params(&options.replica)?.apply(&mut job);
-    let source = source_job(client, options).await;
-    let work = WorkKind::Service { stored: &stored_code(client, options, source.as_ref()).await };
-    prepare(client, &mut job, options.dir.as_deref(), work, is_quiet).await?;
-    name_variables_of(source.as_ref(), &job);
+    prepare(client, &mut job, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
     revision(client, options, job, is_quiet).await
 }
 
@@ -48,42 +42,12 @@ pub(crate) async fn next(
         command: options.command.clone(),
         ..earlier.request()
     };
-    let source = source_job(client, options).await;
-    let work = WorkKind::Service { stored: &stored_code(client, options, source.as_ref()).await };
-    let given = changes::change(client, &mut job, &options.replica, options.dir.as_deref(), work, is_quiet).await?;
-    name_variables_of(source.as_ref(), &job);
+    let given =
+        changes::change(client, &mut job, &options.replica, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
     let SubmitRequest { bundle, environment, checkout, command, .. } = job;
     let job = SubmitRequest { bundle, environment, checkout, command, cpu_milli: 0, ..SubmitRequest::default() };
     let revision = revision(client, options, job, is_quiet).await?;
     Ok(UpdateServiceRequest { revision, options: given.words(), ..UpdateServiceRequest::default() })
-}
-
-/// The job of `--job`. The node refuses one that does not exist.
-async fn source_job(client: &mut Client, options: &RevisionOptions) -> Option<JobDetails> {
-    let id = find_job(client, options.job.as_ref()?).await.ok()?;
-    client.get(&format!("/jobs/{}", segment(&id))).await.ok()
-}
-
-/// A service gets the variables of the shell, as its command by hand would. This names those of its `source` that differ.
-fn name_variables_of(source: Option<&JobDetails>, service: &SubmitRequest) {
-    let variables = source.iter().flat_map(|job| &job.env);
-    let differing = variables.filter(|(name, value)| is_of_user(name) && service.env.get(*name) != Some(value));
-    let differing: Vec<String> = differing.map(|(name, value)| format!("{name}={value}")).collect();
-    if !differing.is_empty() {
-        let text = format!("the job had {}, and the service does not", differing.join(", "));
-        say(&format!("fnode: warning: {}; if it needs the same, add --env NAME=VALUE", clean(&text, &[])));
-    }
-}
-
-/// The ids of the manifests with the files of `--job` and `--model`.
-async fn stored_code(client: &mut Client, options: &RevisionOptions, source: Option<&JobDetails>) -> Vec<String> {
-    let mut manifests = Vec::from_iter(source.and_then(|job| job.bundle.as_ref()).map(|it| it.manifest.clone()));
-    for model in &options.models {
-        if let Ok(AssetDetails { version, .. }) = client.get(&format!("/models/{}", segment(model))).await {
-            manifests.push(version.hash);
-        }
-    }
-    manifests
 }
 
 async fn revision(

@@ -73,7 +73,7 @@ impl Directories {
         client: &mut Client,
         dir: &Path,
         job: &SubmitRequest,
-        work: WorkKind<'_>,
+        work: WorkKind,
         is_quiet: bool,
     ) -> Result<&mut HashedDirectory, CliError> {
         let choices = Choices::of(&job.env);

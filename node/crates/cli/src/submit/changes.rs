@@ -1,10 +1,12 @@
 //! Changes earlier work: a rerun, another round of a sweep, a schedule, a service or a workspace. With other code, the
-//! work goes through the [preparation](super::prepare) again. Otherwise, it keeps its files and its variables.
+//! work goes through the [preparation](super::prepare) again. Otherwise, it keeps its files. The node merges the
+//! present shell with the earlier one.
 
 use std::path::Path;
 
 use api::job::JobDetails;
 use api::options::Options;
+use api::submit::shell::ShellInfo;
 use api::submit::{Choices, Packages, SubmitRequest};
 use local::package_files::PackageFiles;
 
@@ -30,7 +32,7 @@ pub(crate) async fn change(
     job: &mut SubmitRequest,
     given: &Options,
     dir: Option<&Path>,
-    work: WorkKind<'_>,
+    work: WorkKind,
     is_quiet: bool,
 ) -> Result<Options, CliError> {
     let mut given = with_params(given)?;
@@ -53,19 +55,21 @@ pub(crate) async fn change(
             given = given.then(&of_values(job.files.iter().map(|pattern| ("files", pattern.as_str())))?);
         }
     }
-    variables::name_kept(dir, job, &given);
     sbatch::name_kept(client, dir, job, &given).await;
-    if dir.is_none() && !matches!(work, WorkKind::Service { stored: [_, ..] }) {
+    if dir.is_none() {
         if let Some(image) = given.value("image") {
             crate::image::make_ready(client, image, &job.project, is_quiet).await?;
         }
-        return Ok(given);
+        let shell = ShellInfo { adds_nothing: true, ..variables::store(client, job, None).await? };
+        job.add_shell(shell.clone());
+        return Ok(given.with_shell(&shell));
     }
     let before = Options::of(job).words();
     prepare(client, job, dir, work, is_quiet).await?;
     let mut added = Options::of(job).words();
     added.retain(|word| !before.contains(word) && (word.starts_with("--env=") || word.starts_with("--python=")));
-    Ok(given.then(&of_words(&added)?))
+    let given = given.then(&of_words(&added)?);
+    Ok(job.shell.last().into_iter().fold(given, Options::with_shell))
 }
 
 /// Earlier releases did not store `--no-env`. Their work had it if its files list packages and it has no environment.

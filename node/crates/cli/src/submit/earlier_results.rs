@@ -23,7 +23,7 @@ pub(super) async fn apply(
     dir: &Path,
     files: &mut Manifest,
     job: &SubmitRequest,
-    work: WorkKind<'_>,
+    work: WorkKind,
 ) -> Vec<String> {
     let is_many = work == WorkKind::Sweep || !job.array.is_empty();
     let may_be_save = saves::may_be_save(job, files);

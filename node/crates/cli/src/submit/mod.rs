@@ -127,7 +127,7 @@ pub async fn prepare_job(
     client: &mut Client,
     job: &mut SubmitRequest,
     dir: Option<&Path>,
-    work: WorkKind<'_>,
+    work: WorkKind,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
     for dependency in &mut job.after {

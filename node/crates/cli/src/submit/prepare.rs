@@ -11,7 +11,7 @@ use api::submit::{Choices, SubmitRequest};
 use proto::Manifest;
 
 use super::bundle::{Directories, Sent};
-use super::variables::ShellVariables;
+use super::variables;
 use super::{bundle_warnings, chosen_files, earlier_results, hidden_files};
 use super::{gpu_hints, launchers, own_installs, path_hints, slips};
 use crate::client::Client;
@@ -20,11 +20,9 @@ use crate::output::{clean, say};
 
 /// What becomes of a job that is prepared.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum WorkKind<'a> {
-    /// It runs as it is, as a job or the job of a schedule.
+pub enum WorkKind {
+    /// It runs as it is, as a job, a service or the job of a schedule.
     Job,
-    /// It also runs the code of a job or of models. `stored` has the ids of their manifests.
-    Service { stored: &'a [String] },
     /// It continues the checkpoint of an earlier job.
     Resumed,
     /// Trials or calls are made from it.
@@ -38,13 +36,10 @@ pub(crate) async fn prepare(
     client: &mut Client,
     job: &mut SubmitRequest,
     dir: Option<&Path>,
-    work: WorkKind<'_>,
+    work: WorkKind,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
-    let mut preparation = Preparation::new(is_quiet);
-    let sent = preparation.add(client, job, dir, work, "the job").await?;
-    preparation.finish("the job");
-    Ok(sent)
+    Preparation::new(is_quiet).add(client, job, dir, work, "the job").await
 }
 
 /// Prepares the jobs of one submission. The steps of a pipeline get the same files, also if these change meanwhile.
@@ -52,19 +47,12 @@ pub(crate) struct Preparation {
     is_quiet: bool,
     images: BTreeSet<String>,
     directories: Directories,
-    variables: ShellVariables,
     messages: Messages,
 }
 
 impl Preparation {
     pub(crate) fn new(is_quiet: bool) -> Self {
-        Self {
-            is_quiet,
-            images: BTreeSet::new(),
-            directories: Directories::default(),
-            variables: ShellVariables::read(),
-            messages: Messages::default(),
-        }
+        Self { is_quiet, images: BTreeSet::new(), directories: Directories::default(), messages: Messages::default() }
     }
 
     /// Completes `job`. A warning calls it `who`.
@@ -73,7 +61,7 @@ impl Preparation {
         client: &mut Client,
         job: &mut SubmitRequest,
         dir: Option<&Path>,
-        work: WorkKind<'_>,
+        work: WorkKind,
         who: &str,
     ) -> Result<Option<Sent>, CliError> {
         let messages = &mut self.messages;
@@ -84,21 +72,18 @@ impl Preparation {
         }
         messages.warn(launchers::find_in(dir, job));
 
-        // 2. A service gets the variables that the code of its job or its models names.
-        if let WorkKind::Service { stored } = work {
-            for id in stored {
-                messages.warn(self.variables.apply_stored(client, id, job).await);
-            }
-        }
         let Some(dir) = dir else {
+            job.add_shell(variables::store(client, job, None).await?);
             messages.warn(local::saves::warnings(job, &Manifest::default(), &Default::default()));
-            self.variables.apply(None, &Manifest::default(), job);
             return Ok(None);
         };
 
-        // 3. The directory is hashed. `--files` and `--writes` choose among its files.
+        // 2. The directory is hashed. `--files` and `--writes` choose among its files.
         let directory = self.directories.read(client, dir, job, work, self.is_quiet).await?;
         let mut files = chosen_files::narrow(dir, directory.files(), job)?;
+
+        // 3. The node stores the variables of the shell.
+        job.add_shell(variables::store(client, job, Some((dir, directory.files()))).await?);
 
         // 4. Trials and the jobs of an array lose the checkpoints that were fetched from other jobs.
         messages.warn(earlier_results::apply(client, dir, &mut files, job, work).await);
@@ -110,10 +95,9 @@ impl Preparation {
         job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
         Choices::edit(&mut job.env, |it| it.recent_edits.clone_from(directory.recent_edits()));
 
-        // 6. The job gets the variables that these files name.
-        self.variables.apply(Some(dir), &sent.files, job);
+        variables::adapt_import_path(dir, &sent.files, job);
 
-        // 7. The user learns what the job will miss, or do differently.
+        // 6. The user learns what the job will miss, or do differently.
         messages.warn(chosen_files::check(dir, &sent.files, job, who)?);
         messages.warn(hidden_files::find(client, dir, job).await);
         messages.warn(bundle_warnings::outside_links(&sent.files, job));
@@ -122,11 +106,6 @@ impl Preparation {
         messages.warn(own_installs::find_in(dir, job));
         messages.warn(gpu_hints::find_in(client, dir, job).await);
         Ok(Some(sent))
-    }
-
-    /// Names the variables that the jobs get, and those that they do not get.
-    pub(crate) fn finish(self, who: &str) {
-        self.variables.report(who);
     }
 }
 

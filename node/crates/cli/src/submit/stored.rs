@@ -1,7 +1,5 @@
-//! Reads stored files, for the messages and the variables of a preparation. A function returns `None` if this node has
+//! Reads stored files, for the messages of a preparation. A function returns `None` if this node has
 //! no copy of a file, or the user may not read it. The caller must then say what it could not check.
-
-use std::collections::BTreeMap;
 
 use http_body_util::BodyExt as _;
 use proto::Manifest;
@@ -16,16 +14,6 @@ pub(super) async fn manifest(client: &mut Client, id: &str) -> Option<Manifest> 
 pub(super) async fn text(client: &mut Client, files: &Manifest, path: &str) -> Option<String> {
     let bytes = blob(client, &content(files.get(path)?)?.to_string()).await?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// The manifest `id`, and the text of each source file in it.
-pub(super) async fn sources(client: &mut Client, id: &str) -> Option<(Manifest, BTreeMap<String, String>)> {
-    let files = manifest(client, id).await?;
-    let mut texts = BTreeMap::new();
-    for file in local::variables::sources(&files) {
-        texts.insert(file.path.clone(), text(client, &files, &file.path).await?);
-    }
-    Some((files, texts))
 }
 
 async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {

@@ -75,7 +75,8 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
             let mut job = earlier.clone();
             changes::change(client, &mut job, &args.options, None, WorkKind::Workspace, output.is_json()).await?;
             // The same command opens a workspace that runs.
-            if Options::of(&job) == Options::of(&earlier) { earlier } else { job }
+            let has_new_values = job.shell.last().is_some_and(|shell| !shell.replaces.is_empty());
+            if Options::of(&job) == Options::of(&earlier) && !has_new_values { earlier } else { job }
         }
     };
     if args.node.is_some() {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use proto::history::entry::Identity;
 
 use crate::context::Context;
+use crate::private::PrivateValues;
 use crate::versions::Versions;
 pub use extract::{BackupItem, ExtractedItem};
 pub use opened::OpenBackup;
@@ -33,14 +34,20 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 pub struct Backups {
     context: Arc<Context>,
     versions: Arc<Versions>,
+    private: Arc<PrivateValues>,
     signer: Identity,
     /// Held during a backup.
     running: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Backups {
-    pub(crate) fn new(context: Arc<Context>, versions: Arc<Versions>, signer: Identity) -> Self {
-        Self { context, versions, signer, running: Default::default() }
+    pub(crate) fn new(
+        context: Arc<Context>,
+        versions: Arc<Versions>,
+        private: Arc<PrivateValues>,
+        signer: Identity,
+    ) -> Self {
+        Self { context, versions, private, signer, running: Default::default() }
     }
 }
 

@@ -11,6 +11,7 @@ use blobs::{BlobError, BlobStore};
 use proto::history::entry::Identity;
 use proto::history::event::Event;
 use proto::history::log::Log;
+use proto::private::secret::{NamedSecret, SecretKey, SecretOwner};
 use proto::{ByteSize, ContentId};
 use rules::cluster::view::BEFORE_RESTORE_LABEL;
 use rules::pool::{Mode, POOLS, Pool};
@@ -24,7 +25,7 @@ use crate::bundle::read_manifest;
 use crate::cluster::Cluster;
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::replication::secret_copies::named_secrets;
+use crate::private::restore_secret_of_node;
 use crate::secrets::Secrets;
 use local::home::Home;
 
@@ -135,20 +136,29 @@ async fn fill(
     let described = describe(backup, &damaged, Some(&blobs)).await?;
     let secrets = backup.index.secrets.iter().filter(|(_, (id, _))| !damaged.contains(id));
     for (name, &(id, size)) in secrets.clone() {
-        let (stored, value) = (Secrets::new(home.secrets()), blobs.read_small(id, size)?);
-        if !name.contains('@') {
-            stored.set(name, &value).map_err(|error| NodeError::Invalid(error.to_string()))?;
-            continue;
-        }
-        for personal in named_secrets(&backup.store)?.iter().filter(|it| it.name == *name) {
-            stored.store_copy(personal.root.id, &value).map_err(unwritable(&home.secrets()))?;
-        }
+        restore_secret(backup, home, name, &blobs.read_small(id, size)?)?;
     }
     // Peers can fetch any blob.
     let mut private = secrets.map(|(_, &(id, _))| id).filter(|id| !backup.index.files.contains_key(id));
     private.try_for_each(|id| blobs.discard(id))?;
     make_node(backup, home, options.paused).await?;
     Ok(described)
+}
+
+/// The `name` of a value is its id. Backups of releases up to 0.6.0 have the key of the secret there.
+fn restore_secret(backup: &OpenBackup<'_>, home: &Home, name: &str, value: &[u8]) -> Result<(), NodeError> {
+    let key = SecretKey::parse(name);
+    let ids: Vec<ContentId> = match (name.parse(), &key.owner) {
+        (Ok(id), _) => vec![id],
+        (Err(_), SecretOwner::Node) => {
+            return restore_secret_of_node(home, name, value).map_err(unwritable(&home.secrets()));
+        }
+        (Err(_), _) => NamedSecret::all(&backup.store)?.iter().filter(|it| it.key == key).map(|it| it.id).collect(),
+    };
+    for id in ids {
+        Secrets::of(home).store_copy(id, value).map_err(unwritable(&home.secrets()))?;
+    }
+    Ok(())
 }
 
 /// Returns the files that are missing or damaged. Without `skip_missing`, the first one is an error.
@@ -188,7 +198,12 @@ async fn describe(
     let files = damaged.iter().copied().filter(|id| backup.index.files.contains_key(id)).collect();
     let mut affected = affected(&backup.store, &files, read).await?;
     let secrets = backup.index.secrets.iter().filter(|(_, (id, _))| damaged.contains(id));
-    affected.extend(secrets.map(|(name, _)| format!("secret {name}")));
+    let named = NamedSecret::all(&backup.store)?;
+    affected.extend(secrets.map(|(name, _)| match named.iter().find(|it| it.id.to_string() == *name) {
+        Some(secret) => format!("secret {}", secret.key),
+        None if name.parse::<ContentId>().is_ok() => "the private variables of some jobs".to_owned(),
+        None => format!("secret {name}"),
+    }));
     let [schedules, pools] = pauses(backup)?.map(|events| events.into_keys().collect());
     Ok(RestoreReport { damaged: damaged.iter().copied().map(path_of).collect(), affected, schedules, pools })
 }

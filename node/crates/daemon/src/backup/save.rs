@@ -28,7 +28,6 @@ use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::inventory::{Inventory, STORAGE_NOTES, is_inline_blob};
 use crate::peer_requests::PeerCall;
-use crate::replication::secret_copies::named_secrets;
 
 /// A running job can replace its checkpoint before that is saved. The backup then takes another snapshot, up to this number.
 const ROUNDS_MAX: usize = 3;
@@ -168,10 +167,10 @@ impl Backups {
             )));
         }
         let mut secrets = BTreeMap::new();
-        for (name, value) in
+        for (id, value) in
             if request.secrets { run.secrets(self, request.skip_missing).await? } else { BTreeMap::new() }
         {
-            secrets.insert(name, repository.write(value.into_bytes()).await?);
+            secrets.insert(id.to_string(), repository.write(value).await?);
         }
         repository
             .objects
@@ -382,34 +381,21 @@ impl BackupRun<'_> {
         Ok(())
     }
 
-    /// The secrets of all nodes. If two have the same name, this node's value comes first.
-    async fn secrets(&self, backups: &Backups, skip_missing: bool) -> Result<BTreeMap<String, String>, NodeError> {
-        let own = backups.versions.replication.own_secrets().await?;
-        let mut all = own.known(&own.list());
-        for &node in &self.providers {
-            let names = match PeerCall::secret_names().send(self.context, node).await {
-                Ok(names) => names,
-                Err(_) if skip_missing => continue,
-                Err(error) => {
-                    let why = format!("node {} does not list its secrets: {error}", node.short());
-                    return Err(NodeError::Invalid(format!(
-                        "no backup was made: {why}; try again, or use --skip-missing"
-                    )));
+    /// All secrets and shells, by their ids.
+    async fn secrets(&self, backups: &Backups, skip_missing: bool) -> Result<BTreeMap<ContentId, Vec<u8>>, NodeError> {
+        backups.private.secrets().await?;
+        let store = self.context.store.clone();
+        let inventory = blocking(move || Inventory::read(&store)).await?;
+        let mut all = BTreeMap::new();
+        for (item, named) in inventory.items().filter(|(item, _)| item.root.form == Form::Secret) {
+            match backups.private.fetch_from(item.root.id, &self.providers).await {
+                Some(value) => drop(all.insert(item.root.id, value)),
+                None if skip_missing || item.need.may_be_gone => {}
+                None => {
+                    let what = named[0].describe(self.context);
+                    let why = format!("no backup was made: no node has the {what}; try again, or use --skip-missing");
+                    return Err(NodeError::Invalid(why));
                 }
-            };
-            for name in names {
-                if !all.contains_key(&name) {
-                    let values = PeerCall::secrets(vec![name.clone()]).send(self.context, node).await;
-                    all.extend(values.map_err(|error| error.about(&format!("the secret {name}"), &node.short()))?);
-                }
-            }
-        }
-        let replication = &backups.versions.replication;
-        for secret in named_secrets(&self.context.store)? {
-            if !all.contains_key(&secret.name) {
-                all.extend(
-                    replication.copied_secret(secret.node, &secret.name).await.map(|value| (secret.name, value)),
-                );
             }
         }
         Ok(all)

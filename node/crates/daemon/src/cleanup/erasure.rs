@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Cleanup, References, forget_checkpoints, remove_unnamed};
 use crate::error::{NodeError, blocking};
 use crate::event_loop::LoopCommand;
+use crate::inventory::Inventory;
 use crate::peer_requests::{PeerCall, PeerError};
 use crate::spawn;
 
@@ -165,6 +166,7 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
     sleep(STORING_CHECK_EVERY * 4).await;
     let cleanup = cleanup.clone();
     blocking(move || {
+        cleanup.jobs.private.forget_shells(Inventory::read(&cleanup.context.store)?.private_ids(), &ids);
         let (blobs, kept) = (
             &cleanup.context.blobs,
             if ids.is_empty() { ids.clone() } else { References::read(&cleanup)?.into_needed() },

@@ -3,7 +3,7 @@
 
 mod sources;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use proto::history::event::INLINE_MAX;
@@ -86,6 +86,13 @@ impl Inventory {
         self.named.chunk_by(has_same_root).map(merged)
     }
 
+    /// The ids of the secrets and the shells. `None` if an unreadable document may name more.
+    pub(crate) fn private_ids(&self) -> Option<BTreeSet<ContentId>> {
+        let roots = self.named.iter().map(|it| it.item.root);
+        let ids = roots.filter(|root| root.form == rules::keeping::Form::Secret).map(|root| root.id);
+        self.unreadable.is_none().then(|| ids.collect())
+    }
+
     fn owner(&mut self, owner: ItemOwner) -> Arc<ItemOwner> {
         let owner = self.owners.get(&owner).cloned().unwrap_or_else(|| Arc::new(owner));
         self.owners.insert(owner.clone());
@@ -121,6 +128,7 @@ fn merged(same: &[NamedItem]) -> (Item, &[NamedItem]) {
 pub(crate) fn kind_names(kind: ItemKind) -> (&'static str, &'static str) {
     match kind {
         ItemKind::Secret => ("secret", "secrets"),
+        ItemKind::Variables => ("variables", "variables"),
         ItemKind::Model => ("model", "models"),
         ItemKind::Dataset => ("dataset", "datasets"),
         ItemKind::Workspace => ("a save of workspace", "workspaces"),

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::image::{IMAGES, StoredImage};
 use proto::model::ranking::placement_key;
 use proto::pipeline::job_inputs;
+use proto::private::secret::NamedSecret;
+use proto::private::shell::ids_in;
 use proto::scope::FullName;
 use proto::sweep::Definition;
 use proto::version::series::bare_name;
@@ -12,6 +14,8 @@ use proto::version::{AssetKind, History, PINS, Pin, collection};
 use proto::workspace::{StoredWorkspace, WORKSPACES, Workspace, named};
 use proto::{Collection, GroupId, JobId, Member};
 use rules::keeping::{Item, ItemKind, Need, Root, of_group, of_job};
+use rules::schedule::{SCHEDULES, WORK};
+use rules::service::{REVISIONS, SERVICES};
 use serde_json::Value;
 use store::Store;
 
@@ -20,7 +24,6 @@ use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::clients::client_runs;
 use crate::records::{for_each_group, for_each_job, in_batches};
-use crate::replication::secret_copies::named_secrets;
 
 impl Inventory {
     pub(super) fn add_all(&mut self, store: &Store, now_unix_ms: u64) -> Result<(), NodeError> {
@@ -29,6 +32,7 @@ impl Inventory {
         self.add_workspaces(store)?;
         self.add_images_and_pins(store)?;
         self.add_cached_results(store)?;
+        self.add_shells(store)?;
         self.add_secrets(store)
     }
 
@@ -145,13 +149,34 @@ impl Inventory {
     }
 
     fn add_secrets(&mut self, store: &Store) -> Result<(), NodeError> {
-        let all = named_secrets(store)?;
-        for secret in &all {
-            let is_set_again = secret.is_inherited && all.iter().any(|it| it.name == secret.name && !it.is_inherited);
-            let (need, key) =
-                (Need { may_be_gone: is_set_again, ..Need::PROTECTED }, placement_key(&secret.node.short()));
-            let owner = self.owner(ItemOwner { name: secret.name.clone(), ..ItemOwner::default() });
-            self.add(Item { root: secret.root, kind: ItemKind::Secret, bytes: 0, key, need }, &owner, None);
+        for NamedSecret { key, id, .. } in NamedSecret::all(store)? {
+            let owner = ItemOwner { name: key.to_string(), ..ItemOwner::default() };
+            self.add_protected(ItemKind::Secret, Root::secret(id), 0, owner);
+        }
+        Ok(())
+    }
+
+    /// The shells of the work that outlasts its jobs.
+    fn add_shells(&mut self, store: &Store) -> Result<(), NodeError> {
+        let mut documents = Vec::new();
+        let work: BTreeMap<GroupId, Value> = WORK.by_id(store)?;
+        for (name, schedule) in SCHEDULES.all(store)? {
+            let text = work.get(&schedule.id).map(Value::to_string).unwrap_or_default();
+            documents.push((format!("of schedule {name}"), schedule.project, schedule.user, text));
+        }
+        for (name, service) in SERVICES.all(store)? {
+            let requests: String = REVISIONS.of(&name).values(store)?.into_iter().map(|it| it.request).collect();
+            documents.push((format!("of service {name}"), service.project, service.user, requests));
+        }
+        for it in named(store)? {
+            let Workspace { project, user, request, .. } = it.workspace;
+            documents.push((format!("of workspace {}", it.name), project, user, request));
+        }
+        for (name, project, user, text) in documents {
+            let owner = ItemOwner { project, user, name, series: String::new() };
+            for id in ids_in(&text).collect::<BTreeSet<_>>() {
+                self.add_protected(ItemKind::Variables, Root::secret(id), 0, owner.clone());
+            }
         }
         Ok(())
     }

@@ -25,6 +25,7 @@ use crate::error::is_out_of_files;
 use crate::jobs::attempt::collected::Collected;
 use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::{note_in_log, note_skipped};
+use crate::jobs::attempt::masks;
 use crate::jobs::attempt::retries::remove_temporary_files;
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::checkpoints::listing::has_git_credentials;
@@ -200,6 +201,9 @@ type StoredLog = (LogRef, Vec<Vec<u8>>);
 /// it. A larger log becomes a blob.
 fn log(run: &LocalAttempt) -> Result<Option<StoredLog>, BlobError> {
     let path = layout::log_path(&run.context.home, run.attempt);
+    if let Err(source) = masks::mask_log(&run.context.home, run.attempt) {
+        return Err(BlobError::Io { verb: "mask", path, source });
+    }
     let len = match job_files::open(&path, OFlags::RDONLY, 0).and_then(|log| log.metadata()) {
         Ok(metadata) => metadata.len(),
         Err(source) if is_out_of_files(&source) => {

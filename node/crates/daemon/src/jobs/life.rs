@@ -14,9 +14,9 @@ use proto::model::job::StartFailure;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::jobs::attempt::collected::Collected;
-use crate::jobs::attempt::layout;
 use crate::jobs::attempt::phases::PhaseTimes;
 use crate::jobs::attempt::retries::until_stored;
+use crate::jobs::attempt::{layout, masks};
 use crate::jobs::checkpoints::{self, advice, earlier};
 use crate::jobs::collect;
 use crate::jobs::environments::{first, passing};
@@ -64,7 +64,7 @@ pub(super) async fn live(
         let bug = |_| Err(StartFailure::System("an internal error occurred while the job was prepared".to_owned()));
         let order = AssertUnwindSafe(prepare(jobs, run, &mut times)).catch_unwind().await.unwrap_or_else(bug);
         if order.as_ref().is_err_and(StartFailure::is_unmet_requirement) {
-            layout::discard(run);
+            discard(run);
         }
         updates.send(AttemptUpdate::Prepared(run.attempt, order.map(Box::new)))
     };
@@ -77,7 +77,7 @@ pub(super) async fn live(
         None = vacating, if !proto::image::has_image(&run.spec) => return None,
     };
     let AttemptEnd::Ended { ended, round_end } = end else {
-        layout::discard(run);
+        discard(run);
         return None;
     };
     let began = Instant::now();
@@ -87,18 +87,25 @@ pub(super) async fn live(
     updates.send(AttemptUpdate::Collected(collected, (!is_adopted).then_some(times))).ok()
 }
 
+/// Removes what an attempt has that will not start. Blocks.
+fn discard(run: &LocalAttempt) {
+    layout::discard(run);
+    masks::remove(&run.context.home, run.attempt);
+}
+
 async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -> Result<JobOrder, StartFailure> {
     prepare::check(run)?;
     passing::check_first(jobs, run).await?;
-    let mut env = timed(&mut times.environment, prepare::secrets(jobs, run)).await?;
+    let private = timed(&mut times.environment, prepare::JobValues::fetch(jobs, run)).await?;
+    let mut env = private.secrets.clone();
     let secrets = exec::environment::BuildSecrets::new(env.clone());
     let inputs = timed(&mut times.files, prepare::files(jobs, run, &mut env)).await?;
-    env.extend(timed(&mut times.environment, prepare::python(jobs, run, secrets)).await?);
+    env.extend(timed(&mut times.environment, prepare::python(jobs, &private.given_to(run, &env), secrets)).await?);
     env.extend(prepare::variables::of_gpus(jobs, run)?);
     timed(&mut times.files, prepare::workspace(jobs, run)).await?;
     env.extend(inputs.mount(run)?);
     prepare::hand_over(run)?;
-    let mut order = timed(&mut times.environment, prepare::order(jobs, run, env)).await?;
+    let mut order = timed(&mut times.environment, prepare::order(jobs, &private.given_to(run, &env), env)).await?;
     recording::begin(jobs, run, &mut order);
     imports::before_start(run);
     Ok(order)

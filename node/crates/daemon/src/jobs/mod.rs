@@ -47,6 +47,7 @@ use crate::jobs::accounts::Accounts;
 use crate::jobs::attempt::processes::JobProcesses;
 use crate::jobs::tracks::tracking::Tracks;
 use crate::machine::Machine;
+use crate::private::PrivateValues;
 use crate::private_files::PrivateHashes;
 use crate::replication::Replication;
 use crate::versions::Versions;
@@ -60,6 +61,7 @@ use results::runtime_info::RuntimeInfos;
 pub struct Jobs {
     pub(crate) context: Arc<Context>,
     replication: Arc<Replication>,
+    pub(crate) private: Arc<PrivateValues>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) private_hashes: Arc<PrivateHashes>,
     open_runs: OpenRuns,
@@ -93,6 +95,8 @@ pub(crate) struct LocalAttempt {
     replication: Arc<Replication>,
     tracks: Arc<Tracks>,
     accounts: Arc<Accounts>,
+    /// The names of the private variables in the specification. Only the steps that start programs see any.
+    of_shell: Arc<[String]>,
 }
 
 impl std::ops::Deref for LocalAttempt {
@@ -139,7 +143,7 @@ pub(crate) struct Programs {
 impl Jobs {
     pub(crate) fn new(
         context: Arc<Context>,
-        replication: Arc<Replication>,
+        (replication, private): (Arc<Replication>, Arc<PrivateValues>),
         archives: Arc<Archives>,
         machine: Machine,
         environments: Environments,
@@ -155,6 +159,7 @@ impl Jobs {
             versions,
             context,
             replication,
+            private,
             open_runs: OpenRuns::default(),
             archives,
             machine,
@@ -186,6 +191,7 @@ impl Jobs {
             replication: self.replication.clone(),
             tracks: self.tracks.clone(),
             accounts: self.accounts.clone(),
+            of_shell: Arc::default(),
         }
     }
 

@@ -216,7 +216,7 @@ impl FileKeeper {
         Ok(RULES.get(&self.context.store, node)?.unwrap_or_default())
     }
 
-    /// Writes the rules and the names of the secrets of this node to the log, if they have changed. After an error, the
+    /// Writes the rules of this node to the log if they have changed, and removes replaced secrets. After an error, the
     /// next pass tries it again.
     pub async fn publish(&self) {
         let publish = async {
@@ -225,10 +225,10 @@ impl FileKeeper {
             if !self.context.is_temporary && self.stored_rules(me)? != rules {
                 self.context.event_loop.write(RULES.put(me, &rules)).await?;
             }
-            self.replication.publish_secrets().await
+            self.private.tidy_secrets().await
         };
         if let Err(error) = publish.await {
-            tracing::debug!(%error, "cannot publish the rules and the secrets of this node");
+            tracing::debug!(%error, "cannot publish the rules of this node, or tidy its secrets");
         }
     }
 }

@@ -32,6 +32,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::PeerCall;
+use crate::private::PrivateValues;
 use crate::replication::Replication;
 use crate::spawn;
 use crate::spawn::lock;
@@ -78,6 +79,7 @@ pub struct FileKeeper {
     survey: watch::Sender<Option<Arc<Survey>>>,
     woken: Notify,
     checker: check::Checker,
+    private: Arc<PrivateValues>,
 }
 
 #[derive(Default)]
@@ -95,12 +97,18 @@ struct KeeperState {
 }
 
 impl FileKeeper {
-    pub(crate) fn new(versions: Arc<Versions>, config: KeeperConfig, retention: Option<Duration>) -> Self {
+    pub(crate) fn new(
+        versions: Arc<Versions>,
+        private: Arc<PrivateValues>,
+        config: KeeperConfig,
+        retention: Option<Duration>,
+    ) -> Self {
         Self {
             context: versions.context.clone(),
             replication: versions.replication.clone(),
             checker: check::Checker::load(&versions.context.home),
             versions,
+            private,
             config,
             retention,
             state: Mutex::default(),
@@ -161,18 +169,18 @@ impl FileKeeper {
         Ok(join_all(asked).await)
     }
 
-    /// `None` for a request that has failed, or that the clean-up answers.
+    /// `None` for a request that has failed, or that another feature answers.
     pub(crate) async fn respond(self: &Arc<Self>, request: KeeperRequest) -> Option<KeeperResponse> {
         match request {
             KeeperRequest::Status => return Some(KeeperResponse::Json(to_text(&self.status().await.ok()?))),
             KeeperRequest::Holdings { roots, verify } => {
                 return self.replication.answer(roots, verify).await.map(KeeperResponse::Holdings);
             }
-            KeeperRequest::Secret(id) => return self.replication.secrets().copy(id).map(KeeperResponse::Bytes),
+            KeeperRequest::Secret(id) => return self.private.files.copy(id).map(KeeperResponse::Bytes),
             KeeperRequest::Damaged { id, offset } => {
                 return self.damaged_bytes(id, offset).await.map(KeeperResponse::Bytes);
             }
-            KeeperRequest::Frees(_) => return None,
+            KeeperRequest::Frees(_) | KeeperRequest::TakeSecret(_) => return None,
             KeeperRequest::Take(job) => self.replication.take(job).await.ok()?.then_some(())?,
             KeeperRequest::Wake => self.woken.notify_one(),
             KeeperRequest::Check => self.checker.request(),

@@ -43,7 +43,13 @@ impl FileKeeper {
         visit: &mut (dyn FnMut(Located<'_>) + Send),
     ) -> Result<(), NodeError> {
         let (context, now) = (self.context.clone(), members.disks.now_unix_ms);
-        let inventory = blocking(move || Inventory::read_copied(&context.store, now)).await?;
+        let private = self.private.clone();
+        let inventory = blocking(move || {
+            let inventory = Inventory::read_copied(&context.store, now)?;
+            private.forget_shells(inventory.private_ids(), &Default::default());
+            Ok(inventory)
+        });
+        let inventory = inventory.await?;
         let mut rest: Box<dyn Iterator<Item = (Item, &[NamedItem])> + Send> = Box::new(inventory.items());
         loop {
             let (items, named): (Vec<Item>, Vec<_>) = rest.by_ref().take(ASKED_MAX).unzip();

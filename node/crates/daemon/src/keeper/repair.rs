@@ -146,13 +146,8 @@ impl FileKeeper {
                 self.context.blobs.note_checkpoint(job, id);
             }
             manifests.extend((form == Form::Manifest).then_some(Wanted { id, size: None }));
-            if form == Form::Secret
-                && let Some(value) = self.replication.fetch_secret(id, &sources).await
-            {
-                self.replication
-                    .secrets()
-                    .store_copy(id, &value)
-                    .map_err(|error| NodeError::Invalid(error.to_string()))?;
+            if form == Form::Secret {
+                self.private.take(id, &sources).await?;
             }
         }
         // One missing file must not cost the other items their copies, so the disk tells what has arrived.
@@ -214,7 +209,7 @@ impl FileKeeper {
                     read_manifest(&blobs, id).ok().inspect(|it| blobs.note_names(it)).map(|it| it.contents().collect())
                 }
                 Form::Blob => Some([(id, repair.named.item.bytes)].into()),
-                Form::Secret => self.replication.secrets().copy(id).map(|_| BTreeMap::new()),
+                Form::Secret => self.private.files.copy(id).map(|_| BTreeMap::new()),
             };
             let Some(mut files) = files else {
                 missing.unread.push(repair);

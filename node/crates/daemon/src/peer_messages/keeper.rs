@@ -23,6 +23,8 @@ pub(crate) enum KeeperRequest {
     Secret(ContentId),
     /// The next bytes of a file that it has set aside. There are none at the end.
     Damaged { id: ContentId, offset: u64 },
+    /// It should copy a new private value from the sender.
+    TakeSecret(ContentId),
 }
 
 /// It does not implement `Debug` outside of tests, because it can contain a secret.
@@ -57,6 +59,7 @@ mod tests {
             KeeperRequest::Frees("{}".to_owned()),
             KeeperRequest::Secret(id),
             KeeperRequest::Damaged { id, offset: 300 },
+            KeeperRequest::TakeSecret(id),
         ];
         check("node.KeeperRequest", &sections(&requests, written));
         let responses = [

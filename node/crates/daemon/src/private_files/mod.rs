@@ -75,7 +75,8 @@ pub async fn of_outputs(
                 private = given.unchanged_in(&submitted, outputs, |path| spec.options.is_saved(path));
             }
             // The results of a job may be kept for longer than its code.
-            Err(NodeError::Unreachable(_)) if replication.is_lost(bundle.manifest).await => {}
+            Err(NodeError::Unreachable(_))
+                if replication.is_lost(rules::keeping::Root::manifest(bundle.manifest)).await => {}
             Err(error) => return Err(error),
         }
     }

@@ -15,6 +15,7 @@ use crate::error::{NodeError, blocking};
 use crate::files_disk;
 use crate::peer_messages::payloads::HeldRequest;
 use crate::peer_requests::PeerCall;
+use crate::secrets::Secrets;
 
 /// Maximum number of items in one request.
 pub(crate) const ASKED_MAX: usize = 4_096;
@@ -84,8 +85,11 @@ impl Replication {
 
     fn holding_by(&self, root: Root, may_recall: bool, mut has: impl FnMut(ContentId, Option<u64>) -> bool) -> Holding {
         let (was_leaving, removals) = (self.own().leaving.contains(&root), self.context.blobs.removals());
-        let is_here =
-            if root.form == Form::Secret { self.secrets().copy(root.id).is_some() } else { has(root.id, None) };
+        let is_here = if root.form == Form::Secret {
+            Secrets::of(&self.context.home).copy(root.id).is_some()
+        } else {
+            has(root.id, None)
+        };
         if !is_here {
             return Holding::Nothing;
         }
@@ -168,10 +172,10 @@ impl Replication {
         Ok((0..roots.len()).map(of_item).min_by_key(Vec::len).unwrap_or_default())
     }
 
-    /// Whether every member says that it lacks files of the manifest. A member that is away may still have them.
-    pub(crate) async fn is_lost(self: &Arc<Self>, manifest: ContentId) -> bool {
+    /// Whether every member says that it lacks an item, or a part of it. A member that is away may still have them.
+    pub(crate) async fn is_lost(self: &Arc<Self>, root: Root) -> bool {
         let Ok(members) = self.context.event_loop.other_members().await else { return false };
-        let Ok(all) = self.all_holdings(&[Root::manifest(manifest)], ANSWER_AFTER).await else { return false };
+        let Ok(all) = self.all_holdings(&[root], ANSWER_AFTER).await else { return false };
         let lacks = |member| all.iter().any(|(node, held)| *node == member && !held.iter().any(|it| it.is_complete()));
         members.into_iter().chain([self.context.me]).all(lacks)
     }

@@ -6,8 +6,6 @@ mod copies;
 mod fetch;
 pub(crate) mod holdings;
 pub(crate) mod mending;
-mod own_secrets;
-pub(crate) mod secret_copies;
 pub(crate) mod snapshots;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,8 +23,6 @@ pub struct Replication {
     pending: AtomicU64,
     pub(crate) blobs_max: Option<proto::ByteSize>,
     own: Mutex<holdings::OwnFiles>,
-    /// Held while the names of secrets change.
-    publishing: tokio::sync::Mutex<()>,
     /// Whether this daemon has caught up with a peer since its start.
     has_met_peer: AtomicBool,
     /// The log entries that are on this node's disk.
@@ -41,7 +37,6 @@ impl Replication {
             pending: AtomicU64::new(0),
             blobs_max,
             own: Mutex::default(),
-            publishing: Default::default(),
             has_met_peer: AtomicBool::new(false),
             context,
             written: watch::Sender::new(VersionVector::default()),

@@ -276,7 +276,9 @@ impl Hosted {
         let empty = || store_manifest(&context.blobs, &Manifest::default()).ok().map(|bundle| bundle.manifest);
         let files = stored.next_files().or_else(empty).ok_or(StartFailure::DiskFull)?;
         let restored = self.restore(files).await;
-        if matches!(restored, Err(StartFailure::BundleMissing(_))) && self.all.replication.is_lost(files).await {
+        if matches!(restored, Err(StartFailure::BundleMissing(_)))
+            && self.all.replication.is_lost(rules::keeping::Root::manifest(files)).await
+        {
             let why = format!("no node has the save {} any more; start from another one with --from", files.short());
             return Err(StartFailure::System(why));
         }

@@ -115,7 +115,8 @@ impl ContainerPlan {
             } else {
                 let endings = HARMLESS_ENDINGS.join(", ");
                 return Err(format!(
-                    "secret {name} has several lines; in a container, its name must end with {endings}"
+                    "{name} has several lines, so a container can get it privately only if its name ends with {endings}; \
+                     rename it, or withhold it"
                 ));
             }
         }

@@ -9,7 +9,7 @@ use proto::GroupId;
 use crate::auth::guard::Caller;
 use crate::error::{ApiResult, ValidJson};
 use crate::routes::{Right, Route};
-use crate::submission::{checked_spec, name_secrets};
+use crate::submission::{checked_spec, shells};
 
 pub(crate) fn route() -> Route {
     let summary = "Say which jobs would reuse a result, and why the others would run, without submitting them";
@@ -26,10 +26,10 @@ async fn answer(
     let id = GroupId::v7(unix_ms(), rand::random());
     let groups = match (request.job, request.sweep, request.pipeline) {
         (None, None, Some(pipeline)) => crate::pipelines::submit::planned(&node, &caller, id, &pipeline).await?,
-        (Some(mut job), sweep, None) => {
+        (Some(job), sweep, None) => {
             let (view, names) = crate::lookup::view(&node).await?;
-            name_secrets(&node, &mut job);
             let (_, mut spec) = checked_spec(&node, &caller, &job, &view, &names).await?;
+            shells::settle(&node, &mut spec).await?;
             if let Some(definition) = sweep {
                 crate::sweeps::control::make_sweep(&node, (id, &job), &mut spec, definition).await?;
             }

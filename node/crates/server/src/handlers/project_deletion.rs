@@ -7,6 +7,7 @@ use proto::JobId;
 use proto::history::erasure::note_removal;
 use proto::history::event::{Event, Mark};
 use proto::people::{Key, PEOPLE};
+use proto::private::secret::SecretOwner;
 use rules::schedule::SCHEDULES;
 use rules::service::SERVICES;
 use store::{GroupFilter, Parts, ProjectSummary};
@@ -42,6 +43,7 @@ pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path
         let _ = WEBHOOKS.remove(node, &webhook).await?;
     }
     super::journals::remove_of_project(node, &name).await?;
+    node.private().remove_secrets(|key| key.owner == SecretOwner::Project(name.clone())).await?;
     let cached = CachePurgeRequest { project: name.clone(), ..CachePurgeRequest::default() };
     let _ = super::cache::purge_many(shared.api.node.clone(), ValidJson(cached)).await?;
     let handle = node.clone();

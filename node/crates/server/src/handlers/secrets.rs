@@ -1,42 +1,61 @@
-//! Handlers for the secrets of this node and of users. The API never returns their values.
+//! Handlers for the secrets of users and projects. The API never returns their values.
 
+use std::collections::BTreeSet;
+
+use api::error::{ErrorBody, ErrorCode};
+use api::submit::{check_project, check_variable};
+use api::{Done, SecretNames};
 use axum::Json;
 use daemon::NodeHandle;
+use proto::private::secret::{SecretKey, SecretOwner};
 
-use crate::auth::blocking::blocking;
+use crate::auth::acting_user;
 use crate::auth::guard::Caller;
+use crate::auth::rights::{self, Level};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, Raw};
-use crate::submission::secrets::{TOKEN_HINT, full_name, may_use_secret, token_user};
-use api::error::{ErrorBody, ErrorCode};
-use api::submit::check_secret;
-use api::{Done, SecretNames};
+use crate::submission::secrets::require_right_to_secrets;
 
-fn check_caller(caller: &Caller) -> Result<(), ApiError> {
-    let (message, hint) = match caller {
-        Caller::Owner { .. } | Caller::Loopback => return Ok(()),
-        Caller::User { .. } if token_user().is_some() => return Ok(()),
-        Caller::Job(_) => ("a job may not do that", "use a terminal; docs/operate/access.md lists what jobs may do"),
-        _ => ("only the owner of this node may do that", TOKEN_HINT),
-    };
-    Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into())
+/// The user whose secrets the caller manages.
+async fn user(caller: &Caller) -> Result<String, ApiError> {
+    if matches!(caller, Caller::Job(_)) {
+        let hint = "use a terminal; docs/operate/access.md lists what jobs may do";
+        return Err(ErrorBody::new(ErrorCode::Forbidden, "a job may not do that", hint).into());
+    }
+    rights::require_scope(Level::Write)?;
+    require_right_to_secrets()?;
+    acting_user::of_request(caller).await
 }
 
-/// The full name of a secret that the caller may change, and the user or the node that has it.
-fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<(String, String), ApiError> {
-    let full = full_name(node, name);
-    check_caller(caller).and_then(|()| may_use_secret(&full, caller))?;
-    let holder = proto::model::job_options::secret_parts(&full)
-        .1
-        .map_or(node.name().to_owned(), |user| format!("the account of {user}"));
-    Ok((full, holder))
+/// The secret that the caller means by `NAME` or `PROJECT/NAME` and may change, and its owner in words.
+async fn own(caller: &Caller, name: &str) -> Result<(SecretKey, String), ApiError> {
+    let (user, SecretKey { variable, owner }) = (user(caller).await?, SecretKey::parse(name));
+    check_variable(&variable)?;
+    match owner {
+        SecretOwner::Project(project) => {
+            check_project(&project)?;
+            rights::require(&project, Level::Write)?;
+            Ok((SecretKey::of_project(&project, &variable), format!("project {project}")))
+        }
+        SecretOwner::User(other) if other != user => {
+            let message = format!("secret {variable:?} belongs to {other}");
+            Err(ErrorBody::new(ErrorCode::Forbidden, message, format!("your own is called {variable}")).into())
+        }
+        SecretOwner::User(_) | SecretOwner::Node => Ok((SecretKey::of_user(&user, &variable), user)),
+    }
 }
 
 pub(crate) async fn list(node: NodeHandle, caller: Caller) -> ApiResult<SecretNames> {
-    check_caller(&caller)?;
-    node.replication().own_secrets().await?;
-    let all = blocking(move || node.replication().secret_names()).await?;
-    Ok(Json(SecretNames { names: all.into_iter().filter(|name| may_use_secret(name, &caller).is_ok()).collect() }))
+    let user = user(&caller).await?;
+    let mut names = BTreeSet::new();
+    for secret in node.private().secrets().await? {
+        match &secret.key.owner {
+            SecretOwner::User(owner) if *owner == user => names.insert(secret.key.variable),
+            SecretOwner::Project(project) if rights::visible().allows(project) => names.insert(secret.key.to_string()),
+            _ => false,
+        };
+    }
+    Ok(Json(SecretNames { names: names.into_iter().collect() }))
 }
 
 pub(crate) async fn set(
@@ -45,31 +64,30 @@ pub(crate) async fn set(
     Path(name): Path<String>,
     Raw(value): Raw,
 ) -> ApiResult<Done> {
-    let (full, holder) = own(&node, &caller, &name)?;
-    check_secret(&name)?;
+    let (key, owner) = own(&caller, &name).await?;
+    let variable = &key.variable;
     if value.is_empty() {
         return Err(ErrorBody::bad_input(format!("the value of {name} is empty"), "write it to standard input").into());
     }
-    if std::str::from_utf8(&value).is_err() {
+    if value.len() > api::submit::SECRET_MAX {
+        return Err(ErrorBody::bad_input(format!("the value of {name} is longer than 64 KiB"), "use a file").into());
+    }
+    if std::str::from_utf8(&value).is_err() || value.contains(&0) {
         let hint = "encode it as text, for example with base64";
         return Err(ErrorBody::bad_input(format!("the value of {name} is not UTF-8 text"), hint).into());
     }
-    node.replication().set_secret(&full, value.to_vec()).await?;
-    node.keeper().publish().await;
+    node.private().set_secret(&key, value.to_vec()).await?;
     node.keeper().wake_all();
-    Ok(done(
-        "set",
-        To::Secret(&name, node.me()),
-        format!("secret {name} is stored on {holder}; jobs receive it with --secret {name}"),
-    ))
+    let message = format!("secret {variable} is stored for {owner}; jobs receive it with --secret {variable}");
+    Ok(done("set", To::Secret(&name, node.me()), message))
 }
 
 pub(crate) async fn remove(node: NodeHandle, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
-    let (full, holder) = own(&node, &caller, &name)?;
-    if !node.replication().remove_secret(&full).await? {
-        let message = format!("{holder} has no secret {name:?}");
-        return Err(ErrorBody::not_found(message, "see fnode secret list").into());
+    let (key, owner) = own(&caller, &name).await?;
+    let variable = &key.variable;
+    if !node.private().remove_secrets(|other| *other == key).await? {
+        return Err(ErrorBody::not_found(format!("{owner} has no secret {variable:?}"), "see fnode secret list").into());
     }
     node.keeper().wake_all();
-    Ok(done("forget", To::Secret(&name, node.me()), format!("secret {name} was deleted from {holder}")))
+    Ok(done("forget", To::Secret(&name, node.me()), format!("secret {variable} of {owner} was deleted")))
 }

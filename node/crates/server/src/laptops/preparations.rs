@@ -1,4 +1,4 @@
-//! Applies the rules for variables, earlier results and hidden files to the bundle of a laptop. They are those of
+//! Applies the rules for earlier results and hidden files to the bundle of a laptop. They are those of
 //! `cli/src/submit/prepare.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,6 @@ use daemon::NodeHandle;
 use local::hidden_files::{self, JobInput};
 use local::saves::{self, FetchedResults};
 use local::selection::Selection;
-use local::variables::{VariableSearch, has_private_name};
 use proto::model::blob::FileKind;
 use proto::model::job_options::JobOptions;
 use proto::{Manifest, ManifestFile};
@@ -27,7 +26,7 @@ pub(super) async fn answer(
     index: WriterIndex,
     ValidJson(request): ValidJson<PreparationRequest>,
 ) -> ApiResult<PreparationResponse> {
-    let PreparationRequest { job, is_sweep, variables, fetched } = request;
+    let PreparationRequest { job, is_sweep, fetched } = request;
     crate::auth::rights::private::require_bundle(&node, &job.bundle, &job.user).await?;
     let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
     let mut fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
@@ -50,10 +49,8 @@ pub(super) async fn answer(
         let mut files = chosen.clone();
         warnings.extend(saves::apply(&job, is_many, &mut files, &fetched));
         let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
-        let missing = VariableSearch::new(variables).missing(&job, &files, &read);
-        let (private_variables, variables) = missing.into_iter().partition(|name| has_private_name(name));
         let left_out = left_out.collect();
-        Ok::<_, ApiError>(Json(PreparationResponse { variables, private_variables, left_out, warnings }))
+        Ok::<_, ApiError>(Json(PreparationResponse { left_out, warnings }))
     })
     .await
 }

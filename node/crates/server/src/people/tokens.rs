@@ -100,8 +100,9 @@ fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
         check_project(project)?;
         policy.check(&Actor::user(&user), project, scope)?;
     }
-    let secrets = request.secrets;
-    if secrets && rights.token().is_some_and(|parent| !parent.secrets) {
+    let may_use_secrets = rights.token().is_none_or(|parent| parent.secrets);
+    let secrets = request.secrets.unwrap_or(may_use_secrets && scope >= Level::Write);
+    if secrets && !may_use_secrets {
         let message = "this token may not use secrets, so it cannot create one that may";
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "create it on a node, or ask an admin").into());
     }

@@ -8,8 +8,8 @@ use api::error::{ErrorBody, ErrorCode};
 use api::people::{AddUserRequest, Identity, UserChange, UserInfo, UserList};
 use axum::Json;
 use daemon::NodeHandle;
-use proto::model::job_options::secret_parts;
 use proto::people::{Holder, Key, Policy, User, WEIGHT_MAX};
+use proto::private::secret::SecretOwner;
 use proto::version::to_text;
 
 use super::usage::AllUsage;
@@ -162,8 +162,6 @@ pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Pa
     if events.is_empty() {
         return Err(unknown(&name));
     }
-    for secret in node.replication().secret_names()?.iter().filter(|it| secret_parts(it).1 == Some(&name)) {
-        node.replication().remove_secret(secret).await?;
-    }
+    node.private().remove_secrets(|key| key.owner == SecretOwner::User(name.clone())).await?;
     edit.finish(events, "remove", format!("user {name} was removed, with all tokens, secrets and memberships")).await
 }

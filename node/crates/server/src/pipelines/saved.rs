@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use api::options::Options;
 use api::submit::SubmitRequest;
 use api::version::InputRequest;
-use daemon::NodeHandle;
 use serde::{Deserialize, Serialize};
-
-use crate::submission::name_secrets;
 
 /// The document from which the job of a step can be submitted again.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -57,13 +54,12 @@ impl SavedRequest {
     pub(super) fn work(&self) -> impl PartialEq {
         let job = self.as_defined();
         let saves = (&job.checkpoint, &job.more_checkpoints);
-        (&job.command, &job.params, user_variables(job), &job.inputs, &job.job_inputs, saves, &self.sweep)
+        (&job.command, &job.params, user_variables(job), &job.shell, &job.inputs, &job.job_inputs, saves, &self.sweep)
     }
 
-    pub(super) fn change(&mut self, node: &NodeHandle, options: &Options) {
+    pub(super) fn change(&mut self, options: &Options) {
         self.defined.get_or_insert_with(|| self.job.clone());
         options.apply(&mut self.job);
-        name_secrets(node, &mut self.job);
         if !self.versions.is_empty() {
             let mut pinned = SubmitRequest { inputs: std::mem::take(&mut self.versions), ..SubmitRequest::default() };
             options.apply(&mut pinned);

@@ -31,7 +31,7 @@ use crate::lookup::view;
 use crate::pipeline_state::{StoredPipeline, groups_of, steps};
 use crate::state::RouterState;
 use crate::submission::earlier::{check_source, continue_from};
-use crate::submission::{accept, checked_spec, name_secrets};
+use crate::submission::{accept, checked_spec, shells};
 use crate::sweeps::control::{make_sweep, repetition};
 use crate::turns::{self, Turn};
 
@@ -183,10 +183,6 @@ pub(crate) async fn retry(
     }
     if let Some(definition) = &request.definition {
         let (old, unchanged, new) = (launch.requests.clone(), launch.define(node, definition).await?, &launch.requests);
-        let steps = old.iter().filter_map(|(name, old)| Some((old.as_defined(), new.get(name)?.as_defined())));
-        if let Some(changes) = local::variables::changes_of_pipeline(steps) {
-            crate::auth::rights::tell_caller(format!("{changes}; each step for which that holds runs again"));
-        }
         reusable.retain(|name, _| unchanged.contains(name));
         interrupted.retain(|name, _| old.get(name).map(SavedRequest::work) == new.get(name).map(SavedRequest::work));
     }
@@ -219,7 +215,7 @@ pub(crate) async fn retry(
             && let Some(job) = step.job
             && node.group(job)?.is_none()
         {
-            launch.requests.entry(step.name.clone()).or_default().change(node, &options);
+            launch.requests.entry(step.name.clone()).or_default().change(&options);
         }
     }
     rounds.push(earlier);
@@ -325,6 +321,7 @@ impl Launch {
         round.params.clone_from(&definition.params);
         round.chosen.clone_from(&definition.chosen);
         let (earlier, mut unchanged) = (std::mem::take(&mut self.requests), BTreeSet::new());
+        let mut changed_variables = BTreeSet::new();
         for step in &definition.steps {
             let (id, user, project) = (String::new(), String::new(), pipeline.project.clone());
             let mut job = SubmitRequest { id, user, project, ..step.job.clone() };
@@ -332,13 +329,19 @@ impl Launch {
                 job.name = format!("{}.{}", pipeline.name, step.name);
             }
             job.check().map_err(|error| in_step(&step.name, error.into()))?;
-            name_secrets(node, &mut job);
+            if let Some(old) = earlier.get(&step.name) {
+                changed_variables.extend(shells::compare(node, old.as_defined(), &mut job).await?);
+            }
             crate::submission::reuse::narrow(node, &mut job).await.map_err(|error| in_step(&step.name, error))?;
             let is_stale = job.cache && earlier.get(&step.name).is_some_and(|it| it.job.bundle != job.bundle);
             let (saved, is_unchanged) =
                 earlier.get(&step.name).cloned().unwrap_or_default().redefined(job, step.sweep.clone());
             unchanged.extend((is_unchanged && !is_stale).then(|| step.name.clone()));
             self.requests.insert(step.name.clone(), saved);
+        }
+        if !changed_variables.is_empty() {
+            let names = shells::listed(changed_variables.iter().map(String::as_str));
+            crate::auth::rights::tell_caller(format!("your shell now differs in {names}, so the steps run again"));
         }
         Ok(unchanged)
     }
@@ -362,6 +365,9 @@ impl Launch {
             }
             let checked = checked_spec(node, caller, &request, &view, &names).await;
             let (_, mut spec) = checked.map_err(|error| in_step(&step.name, error))?;
+            shells::settle_request(node, &mut spec, &mut saved.job)
+                .await
+                .map_err(|error| in_step(&step.name, error))?;
             saved.versions = by_hash(request.inputs, &spec);
             if !request.job_inputs.is_empty() {
                 saved.defined.get_or_insert_with(|| saved.job.clone());

@@ -61,15 +61,14 @@ impl Work {
         let mut work = match (settings.job.clone(), settings.pipeline.clone()) {
             (None, None) => return Ok(None),
             (Some(mut job), None) => {
-                submission::name_secrets(node, &mut job);
                 rights::private::require_bundle(node, &job.bundle, owner.as_deref().unwrap_or(&job.user)).await?;
                 submission::reuse::narrow(node, &mut job).await?;
-                let job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
-                let spec = check_job(node, caller, &job).await?;
+                let mut job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
+                let mut spec = check_job(node, caller, &job).await?;
+                submission::shells::settle_request(node, &mut spec, &mut job).await?;
                 Self { spec, request: WorkRequest::Job(Box::new(job)), files_unix_ms: None }
             }
-            (None, Some(mut pipeline)) => {
-                pipeline.definition.steps.iter_mut().for_each(|step| submission::name_secrets(node, &mut step.job));
+            (None, Some(pipeline)) => {
                 let pipeline = PipelineRequest { id: String::new(), user: owner.unwrap_or(pipeline.user), ..pipeline };
                 let spec = pipelines::submit::check_scheduled(node, caller, &pipeline).await?;
                 Self { spec, request: WorkRequest::Pipeline(Box::new(pipeline)), files_unix_ms: None }

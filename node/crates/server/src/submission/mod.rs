@@ -7,6 +7,7 @@ pub(crate) mod repeated;
 pub(crate) mod reuse;
 pub(crate) mod run_time;
 pub(crate) mod secrets;
+pub mod shells;
 pub mod work;
 
 use std::collections::BTreeSet;
@@ -39,7 +40,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::explain;
 use crate::lookup::{node_id, view};
 use crate::versions;
-pub use secrets::{check_secrets, name_secrets};
+pub use secrets::check_secrets;
 
 /// Maximum time to wait until the nodes report whether they have the required data, and the interval for checking
 /// this.
@@ -51,9 +52,7 @@ const NAMED_MAX: usize = 8;
 /// Checks a request and submits its job.
 pub(crate) async fn submit(node: &NodeHandle, caller: &Caller, request: &SubmitRequest) -> ApiResult<SubmitResponse> {
     let (view, names) = view(node).await?;
-    let mut request = request.clone();
-    name_secrets(node, &mut request);
-    let (group, spec) = checked_spec(node, caller, &request, &view, &names).await?;
+    let (group, spec) = checked_spec(node, caller, request, &view, &names).await?;
     accept(node, group, spec, &view, &names).await
 }
 
@@ -67,10 +66,11 @@ pub async fn checked_spec(
 ) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
     let (group, spec) = spec_for_any_project(node, caller, request, view, names).await?;
     rights::check_submission(node, &spec).await?;
+    check_secrets(node, caller, &spec).await?;
     Ok((group, spec))
 }
 
-/// Like [`checked_spec`], without the rights and the quotas in the project.
+/// Like [`checked_spec`], without the rights, the quotas and the secrets of the project.
 pub async fn spec_for_any_project(
     node: &NodeHandle,
     caller: &Caller,
@@ -83,7 +83,6 @@ pub async fn spec_for_any_project(
     let request = &batch::adapted(request, view, names)?;
     check_places(request, view, names)?;
     let group = requested_id(request, node).await?;
-    check_secrets(&request.secrets, node, caller)?;
     let mut spec = derive(node, request, (group, user(caller, &request.user).await?), None).await?;
     batch::wait_for_namesakes(node, &mut spec)?;
     set_lineage(node, &mut spec, caller)?;
@@ -98,6 +97,10 @@ async fn derive(
     (group, user): (Option<GroupId>, String),
     earlier: Option<&GroupSpec>,
 ) -> Result<GroupSpec, ApiError> {
+    if let Some(name) = request.shell_choice.named.first() {
+        let message = format!("--env {name} has no value, and this node does not know your shell");
+        return Err(ErrorBody::bad_input(message, format!("write {name}=VALUE")).into());
+    }
     let request = &mut request.clone();
     rights::private::require_bundle(node, &request.bundle, &user).await?;
     reuse::narrow(node, request).await?;
@@ -229,7 +232,6 @@ pub async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: RerunReque
             request.env.remove(header);
         }
     }
-    name_secrets(node, &mut request);
     let of_node: Vec<_> = request.env.extract_if(.., is_of_node).collect();
     request.command = [changes.command.unwrap_or(request.command), changes.arguments].concat();
     if let Some(bundle) = changes.bundle.filter(|bundle| !bundle.is_empty()) {
@@ -295,6 +297,7 @@ pub async fn accept(
 ) -> ApiResult<SubmitResponse> {
     rights::check_submission(node, &spec).await?;
     run_time::apply(node, group, &mut spec)?;
+    shells::settle(node, &mut spec).await?;
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));

@@ -1,66 +1,59 @@
-//! Whose secrets a caller means, and may use. Whoever submits a job with a secret can read it. A plain name is a secret
-//! of the node, and `NAME@USER` is a personal one.
-
-use std::collections::BTreeSet;
+//! Checks the secrets of new work. Whoever submits a job with a secret can read it, so a job gets only those of its own
+//! user and its own project. `proto::private::secret` chooses between the two.
 
 use api::error::{ErrorBody, ErrorCode};
-use api::submit::SubmitRequest;
 use daemon::NodeHandle;
+use proto::GroupSpec;
 use proto::model::job_options::secret_parts;
+use proto::private::secret::NamedSecret;
 
 use crate::auth::guard::Caller;
-use crate::auth::rights::current;
+use crate::auth::rights::tokens::token_without_secrets;
 use crate::error::ApiError;
-use local::accounts::own_name;
 
-pub(crate) const TOKEN_HINT: &str = "for secrets of your own, use a token from: fnode token create NAME --secrets";
-
-/// The user of the caller's token, if that token may use secrets.
-pub(crate) fn token_user() -> Option<String> {
-    current()?.token().filter(|token| token.secrets).map(|token| token.user.clone())
-}
-
-/// The secret that the caller means by `name`. The secrets of a node are those of its owner.
-pub(crate) fn full_name(node: &NodeHandle, name: &str) -> String {
-    if let Some(Caller::Job(job)) = current().as_ref().map(|rights| &rights.caller) {
-        return job.secrets.iter().find(|given| secret_parts(given).0 == name).map_or(name, String::as_str).to_owned();
+/// Fails if the caller has a token that may not use secrets.
+pub(crate) fn require_right_to_secrets() -> Result<(), ApiError> {
+    if token_without_secrets().is_none() {
+        return Ok(());
     }
-    let Some(user) = token_user().filter(|_| secret_parts(name).1.is_none()) else { return name.to_owned() };
-    let is_of_node = user == own_name() && node.replication().secret_names().is_ok_and(|all| all.contains(name));
-    if is_of_node { name.to_owned() } else { format!("{name}@{user}") }
+    let hint = "use a new token from: fnode token create NAME";
+    Err(ErrorBody::new(ErrorCode::Forbidden, "this token may not use secrets", hint).into())
 }
 
-/// Call it before a request is checked or stored, so that its secrets stay the same whoever repeats it.
-pub fn name_secrets(node: &NodeHandle, job: &mut SubmitRequest) {
-    let is_replaced = |name: &str| matches!(secret_parts(name), (plain, Some(_)) if job.secrets.contains(plain));
-    job.secrets = job.secrets.iter().filter(|name| !is_replaced(name)).map(|name| full_name(node, name)).collect();
-}
-
-pub(crate) fn may_use_secret(name: &str, caller: &Caller) -> Result<(), ApiError> {
-    let is_caller = |user| current().is_some_and(|it| it.actor.user == user && it.token().is_none_or(|it| it.secrets));
-    let (why, hint) = match (caller, secret_parts(name).1) {
-        (Caller::Job(job), _) if job.secrets.contains(name) => return Ok(()),
-        (Caller::Job(_), _) => ("was not given to this job".to_owned(), "submit this job with --secret as well"),
-        (_, Some(user)) if !is_caller(user) => {
-            (format!("is personal, and needs the permissions of {user}"), TOKEN_HINT)
+/// Fails unless the caller may give the secrets of `spec` to a job.
+pub(crate) fn may_use_secrets(spec: &GroupSpec, caller: &Caller) -> Result<(), ApiError> {
+    for variable in spec.secret_variables() {
+        match caller {
+            Caller::Job(job) if job.secrets.iter().all(|given| secret_parts(given).0 != variable) => {
+                let message = format!("secret {variable:?} was not given to this job");
+                return Err(
+                    ErrorBody::new(ErrorCode::Forbidden, message, "submit this job with --secret as well").into()
+                );
+            }
+            _ => require_right_to_secrets()?,
         }
-        (Caller::User { .. }, None) if token_user().as_deref() != Some(own_name()) => {
-            ("belongs to the owner of this node".to_owned(), TOKEN_HINT)
+    }
+    Ok(())
+}
+
+/// Also checks that the secrets exist for the user and the project of `spec`. A missing one would make the job fail later.
+pub async fn check_secrets(node: &NodeHandle, caller: &Caller, spec: &GroupSpec) -> Result<(), ApiError> {
+    if spec.secrets.is_empty() {
+        return Ok(());
+    }
+    may_use_secrets(spec, caller)?;
+    let all = node.private().secrets().await?;
+    for (variable, user) in spec.secrets.iter().map(|name| secret_parts(name)) {
+        if let Some(user) = user.filter(|user| *user != spec.user) {
+            let message = format!("secret {variable:?} belongs to {user}");
+            return Err(
+                ErrorBody::new(ErrorCode::Forbidden, message, format!("use your own: --secret {variable}")).into()
+            );
         }
-        _ => return Ok(()),
-    };
-    Err(ErrorBody::new(ErrorCode::Forbidden, format!("secret {name:?} {why}"), hint).into())
-}
-
-pub(crate) fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), ApiError> {
-    secrets.iter().try_for_each(|name| may_use_secret(name, caller))
-}
-
-/// Also checks that this node knows the secrets. A missing one would make the job fail later.
-pub fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
-    may_use_secrets(secrets, caller)?;
-    let known = if secrets.is_empty() { BTreeSet::new() } else { node.replication().secret_names()? };
-    let Some((missing, user)) = secrets.difference(&known).next().map(|name| secret_parts(name)) else { return Ok(()) };
-    let message = format!("{} has no secret {missing:?}", user.unwrap_or(node.name()));
-    Err(ErrorBody::not_found(message, format!("set it first with: fnode secret set {missing}")).into())
+        if NamedSecret::for_job(&all, spec, variable, node.me()).is_none() {
+            let message = format!("neither {} nor project {} has a secret {variable:?}", spec.user, spec.project);
+            return Err(ErrorBody::not_found(message, format!("set it first with: fnode secret set {variable}")).into());
+        }
+    }
+    Ok(())
 }

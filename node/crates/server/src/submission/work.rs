@@ -14,7 +14,7 @@ use super::secrets::may_use_secrets;
 use super::set_lineage;
 use crate::auth::acting_user::user;
 use crate::auth::guard::Caller;
-use crate::auth::rights::tokens::token_of;
+use crate::auth::rights::tokens::{token_of, token_without_secrets};
 use crate::auth::rights::{Rights, current, may_name, to_check, visible, with_rights};
 use crate::error::ApiError;
 use crate::versions::check_inputs_readable;
@@ -49,7 +49,7 @@ pub async fn user_for(caller: &Caller, owner: &str) -> Result<String, ApiError> 
 pub async fn adopt(node: &NodeHandle, caller: &Caller, spec: &mut GroupSpec) -> Result<(), ApiError> {
     spec.check_readable()
         .map_err(|error| ErrorBody::new(ErrorCode::Conflict, error.to_string(), "upgrade this node"))?;
-    may_use_secrets(&spec.secrets, caller)?;
+    may_use_secrets(spec, caller)?;
     check_inputs_readable(node, spec)?;
     // Such an input does not say from which project it comes.
     let has_mlflow_model = proto::version::inputs(spec).iter().any(|input| input.label.starts_with("mlflow"));
@@ -65,7 +65,16 @@ pub async fn adopt(node: &NodeHandle, caller: &Caller, spec: &mut GroupSpec) -> 
 pub fn require_rights_of(node: &NodeHandle, what: &str, spec: &GroupSpec) -> Result<(), ApiError> {
     let Some(rights) = to_check()? else { return Ok(()) };
     require_identity(what, spec)?;
-    may_use_secrets(&spec.secrets, &rights.caller)?;
+    may_use_secrets(spec, &rights.caller)?;
+    if !spec.secrets.is_empty() && rights.names.user != spec.user {
+        return Err(forbidden(format!("{what} has secrets of {}", spec.user), "ask that user, or start your own"));
+    }
+    if let Some(token) = token_without_secrets()
+        && spec.shell().is_some_and(|shell| shell.owner.token.as_ref() != Some(&token))
+    {
+        let message = format!("{what} has private variables, and this token may not use secrets");
+        return Err(forbidden(message, "use a new token from: fnode token create NAME"));
+    }
     check_inputs_readable(node, spec)
 }
 

@@ -41,12 +41,11 @@ const OTHER_ROUND_CHECK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) async fn start(
     node: NodeHandle,
     caller: Caller,
-    ValidJson(SweepRequest { mut job, definition }): ValidJson<SweepRequest>,
+    ValidJson(SweepRequest { job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
     if let Some(response) = submission::repeated::submitted(&node, &job.id).await? {
         return Ok(axum::Json(response));
     }
-    submission::name_secrets(&node, &mut job);
     let (view, names) = view(&node).await?;
     let (group, mut spec) = checked_spec(&node, &caller, &job, &view, &names).await?;
     let group = group.or(repeats::request_id()).unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
@@ -293,12 +292,13 @@ async fn add_round(
     definition.write_to(&mut spec);
     let last = sweep.unfinished().last();
     spec.after.extend(last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }));
-    check_secrets(&spec.secrets, node, caller)?;
     crate::versions::check_inputs(node, &mut spec).await?;
     // Later rounds run the code of this one, so it must not come from another user.
     submission::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
     submission::work::adopt(node, caller, &mut spec).await?;
     rights::check_submission(node, &spec).await?;
+    check_secrets(node, caller, &spec).await?;
+    submission::shells::settle(node, &mut spec).await?;
     submission::run_time::apply(node, None, &mut spec)?;
     let group = round_group(sweep.id, round);
     if !reserve(node, group).await? {

@@ -39,9 +39,8 @@ const DATASETS_MAX_BYTES: u64 = 4 << 30;
 pub(crate) async fn start(
     node: NodeHandle,
     caller: Caller,
-    ValidJson(mut request): ValidJson<StartWorkspaceRequest>,
+    ValidJson(request): ValidJson<StartWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
-    request.job.iter_mut().for_each(|job| submission::name_secrets(&node, job));
     let (node, name) = (&node, &request.name);
     check(&request)?;
     let _turn = turns::here(WORKSPACES.name()).await;
@@ -239,6 +238,11 @@ async fn launch(
         submission::work::keep_limit(&old, &mut spec);
     }
     rights::admit(node, &spec).await?;
+    let mut asked = request_of(&stored.workspace);
+    submission::shells::settle_request(node, &mut spec, &mut asked).await?;
+    if asked != request_of(&stored.workspace) {
+        stored.workspace.request = to_text(&asked);
+    }
     stored.origin().mark(&mut spec, preferred.or(last_node(&stored)));
     if let Some(files) = stored.workspace.first_files.filter(|_| before.is_none()) {
         // This begins the second copy. The node that runs the workspace waits for it.
@@ -273,7 +277,7 @@ async fn job_request(node: &NodeHandle, stored: &StoredWorkspace) -> Result<Subm
     let has_packages = request.environment.is_some() || (is_chosen && request.image.is_none());
     Ok(SubmitRequest {
         id: String::new(),
-        user: String::new(),
+        user: Some(stored.workspace.user.clone()).filter(|user| rights::may_name(user)).unwrap_or_default(),
         name: format!("workspace {}", stored.name),
         command: AGENT.map(str::to_owned).to_vec(),
         // The files come from a save. The bundle is only needed to build the environment.

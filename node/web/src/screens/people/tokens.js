@@ -68,12 +68,12 @@ export function askForToken({ user = session.value.user, project = '' } = {}) {
       initial="write"
       hint="It never has more permissions than its user."
     />
-    <${Choice} label="Secrets" name="secrets" options=${SECRETS} initial="no" />
+    <${Choice} label="Secrets" name="secrets" options=${SECRETS} initial="yes" />
     <${Choice} label="Expires after" name="days" options=${LIFETIMES} initial="90" />
   `;
   async function run({ name, user, project, scope, secrets, days }) {
     const request = { name: name.trim(), user: user.trim(), project: project.trim(), scope, ttl_s: days * DAY_S };
-    const created = await send('POST', '/tokens', { ...request, secrets: secrets === 'yes' });
+    const created = await send('POST', '/tokens', { ...request, secrets: secrets === 'yes' && scope !== 'read' });
     openDialog('Copy the token now', html`<${NewToken} ...${created} />`);
   }
   ask({ title: 'Create a token', fields, confirm: 'Create the token', run });

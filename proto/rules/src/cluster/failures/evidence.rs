@@ -54,7 +54,13 @@ impl Likeness {
             Vec::from_iter(spec.inputs.iter().flat_map(|it| it.value()).flatten().map(|input| input.manifest.0));
         Self {
             code: hasher.hash_one((&spec.user, files, spec.command.first(), words, limits, setting)),
-            arguments: hasher.hash_one((&spec.command, &spec.params_json, &spec.env, inputs)),
+            arguments: hasher.hash_one((
+                &spec.command,
+                &spec.params_json,
+                &spec.env,
+                spec.shell().map(|shell| &shell.id),
+                inputs,
+            )),
             submitted_unix_ms: group.unix_ms(),
             cpu_milli: spec.requirement.cpu_milli,
             memory: spec.requirement.memory,

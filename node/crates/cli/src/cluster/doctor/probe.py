@@ -42,10 +42,6 @@ def checking(subject: str, remedy: str) -> Iterator[None]:
         yield
     except Exception as error:
         text = f"{type(error).__name__}: {error}"
-        for name, value in os.environ.items():
-            is_credential = len(value) > 5 and re.search("TOKEN|SECRET|PASSWORD|KEY|CREDENTIAL", name)
-            if value and (is_credential or name in os.environ["DOCTOR_HIDDEN"].split(",")):
-                text = text.replace(value, "***")
         report(subject, "bad", " ".join(text.split()[:60]), remedy)
         raise
 

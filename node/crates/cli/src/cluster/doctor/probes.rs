@@ -57,8 +57,6 @@ fn command(check: &str) -> Vec<String> {
 
 impl Probes {
     pub(super) fn new(client: Client, mut template: SubmitRequest) -> Self {
-        let secrets = template.secrets.iter().map(|name| proto::model::job_options::secret_parts(name).0);
-        template.env.insert("DOCTOR_HIDDEN".to_owned(), secrets.collect::<Vec<_>>().join(","));
         template.env.insert("DOCTOR_PROGRAM".to_owned(), include_str!("probe.py").to_owned());
         Self { client, template, unfinished: RefCell::default() }
     }

@@ -248,15 +248,14 @@ impl Translation {
         Ok(())
     }
 
+    /// As in Slurm, a list without `ALL` is complete.
     fn add_exports(&mut self, value: &str) {
-        for item in value.split(',').filter(|item| !item.is_empty()) {
-            match item.to_uppercase().as_str() {
-                "ALL" => self.warnings.push(
-                    "--export=ALL passes only the variables that the files name; list others, or use --env".to_owned(),
-                ),
-                "NONE" | "NIL" => {}
-                _ => self.option("env", item),
-            }
+        let items = Vec::from_iter(value.split(',').filter(|item| !item.is_empty()));
+        if !items.iter().any(|item| item.eq_ignore_ascii_case("ALL")) {
+            self.option("env", "none");
+        }
+        for item in items.into_iter().filter(|item| !["ALL", "NONE", "NIL"].contains(&item.to_uppercase().as_str())) {
+            self.option("env", item);
         }
     }
 }
@@ -299,7 +298,7 @@ mod tests {
             ("-t 1-12 -a 0-15:4%2 --sig=B:10", "--cpus=1 --timeout=2160m --signal=USR1@60s --array=0,4,8,12%2"),
             ("--gres=gpu:1,scratch:9 -p a,b -x n[1-2]", "--gpus=1 --cpus=1 --env=SBATCH_EXCLUDE=n1,n2"),
             ("-d afterok:a,afterany:b", "--cpus=1 --after=a:all_succeeded --after=b:all_done"),
-            ("--export=NONE,A=1 -p big -A lab", "--cpus=1 --env=A=1 --label=big"),
+            ("--export=NONE,A=1 -p big -A lab", "--cpus=1 --env=none --env=A=1 --label=big"),
         ] {
             assert_eq!(options(headers, &Options::default()).as_deref(), Ok(expected));
         }

@@ -9,6 +9,7 @@ pub(crate) mod gpu_use;
 pub(crate) mod homes;
 pub(crate) mod hub;
 pub(crate) mod layout;
+pub(crate) mod masks;
 pub(crate) mod phases;
 pub mod processes;
 pub(crate) mod ranks;

@@ -25,6 +25,7 @@ use crate::context::unix_ms;
 use crate::jobs::attempt::layout::{
     attempt_dir, checkpoint_dir, log_path, note_in_log, note_skipped, track_path, work_dir,
 };
+use crate::jobs::attempt::masks;
 use crate::jobs::tracks::{imports, tracking};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
@@ -262,7 +263,9 @@ pub(super) fn record(
         (files::log_path(run.attempt), log_path(&context.home, run.attempt)),
     ];
     for (path, file) in own.into_iter().filter(|(_, file)| file.symlink_metadata().is_ok_and(|meta| meta.is_file())) {
-        let (content, size) = context.blobs.put_growing(&file)?;
+        let copy = masks::masked_copy(&context.home, run.attempt, &file);
+        let copy = copy.map_err(|source| blobs::BlobError::Io { verb: "mask", path: file.clone(), source })?;
+        let (content, size) = context.blobs.put_growing(copy.as_ref().map_or(&file, |copy| copy.path()))?;
         history.files.push(ManifestFile { path, kind: FileKind::File { content, size, executable: false } });
     }
     for (path, times) in [(TIMES, times.ok()), (OUTPUT_TIMES, output_times.ok())] {

@@ -77,7 +77,7 @@ pub(in crate::jobs) async fn wrap(
         gpus,
         cdi_gpus,
         ports: ports.flatten(),
-        secrets: spec.secret_variables().map(str::to_owned).collect(),
+        secrets: private_names(run),
         grace_ms: start.grace_ms,
         proxy,
     };
@@ -85,6 +85,11 @@ pub(in crate::jobs) async fn wrap(
     let mut own: BTreeMap<String, String> = own.filter(|(name, _)| !name.starts_with("FNODE_WARM")).collect();
     own.insert(PAUSES_ITSELF.to_owned(), "1".to_owned());
     Ok(plan.into_order(&exe, start, own))
+}
+
+/// The variables whose values must not be on a command line.
+fn private_names(run: &LocalAttempt) -> Vec<String> {
+    run.spec.secret_variables().map(str::to_owned).chain(run.of_shell.iter().cloned()).collect()
 }
 
 /// Whether a job gets files in its own directory, or its options name paths there.
@@ -173,6 +178,8 @@ fn variables(
     if let Some(path) = env.get_mut("PYTHONPATH").filter(|_| !image.python_path.is_empty()) {
         path.extend([":", &image.python_path]);
     }
+    // No engine passes the functions that bash exports.
+    env.retain(|name, _| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'));
     // These would give a job the right to reconfigure the GPUs, or access to those of others.
     env.retain(|name, _| !name.starts_with("NVIDIA_MIG_") && name != "NVIDIA_IMEX_CHANNELS");
     env

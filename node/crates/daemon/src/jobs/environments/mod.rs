@@ -146,7 +146,10 @@ pub(crate) fn request_of(
     let is_project = Feature::Projects.is_required(&run.spec.requirement) || run.spec.options.extras.is_some();
     let mut variables = run.spec.env.clone();
     variables.retain(|name, _| is_build_variable(name));
-    variables.extend(run.spec.options.build_env.clone().unwrap_or_default());
+    for (name, value) in run.spec.options.build_env.iter().flatten() {
+        let own = run.spec.env.get(name).filter(|_| *value == api::submit::shell::own_value(name));
+        variables.insert(name.clone(), own.unwrap_or(value).clone());
+    }
     let extras = run.spec.options.extras.clone().unwrap_or_default();
     Ok(EnvironmentRequest {
         python: wanted.python.clone(),

@@ -67,10 +67,15 @@ impl VariableSurvey {
             self.0 = Some(ask_nodes(jobs, spec).await?);
         }
         let Some(had) = recorded(earlier) else { return Ok(Err(None)) };
+        // The variables of the shell replace those of a node, too.
+        let mut given = spec.env.clone();
+        if let Some(reference) = spec.shell() {
+            given.extend(jobs.private.shell(reference).await?.unwrap_or_default().values);
+        }
         let mut nodes = Vec::new();
         let mut differing = None;
         for (node, variables) in self.0.iter().flatten() {
-            match variables.difference(&had, &spec.env, &is_named) {
+            match variables.difference(&had, &given, &is_named) {
                 Some(name) => differing = Some(name.to_owned()),
                 None => nodes.push(*node),
             }

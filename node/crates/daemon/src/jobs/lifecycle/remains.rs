@@ -1,11 +1,10 @@
 //! Removes what attempts have left, when their ends are durable.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proto::AttemptId;
 
-use crate::jobs::attempt::layout;
+use crate::jobs::attempt::{layout, masks};
 use crate::jobs::lifecycle::LocalAttempts;
 use crate::spawn;
 
@@ -19,7 +18,7 @@ const GATHER_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Remains {
-    dirs: Vec<PathBuf>,
+    attempts: Vec<AttemptId>,
     removed_at: Option<Instant>,
 }
 
@@ -34,22 +33,24 @@ impl LocalAttempts {
             tracing::debug!(%error, "the runner will report some ends again");
         }
         // The files are needed up to this point: after a crash they would have been collected again.
-        let Remains { dirs, removed_at } = &mut self.remains;
-        dirs.extend(recorded.into_iter().map(|attempt| layout::attempt_dir(&self.jobs.context.home, attempt)));
-        if dirs.is_empty() {
+        let Remains { attempts, removed_at } = &mut self.remains;
+        attempts.extend(recorded);
+        if attempts.is_empty() {
             return;
         }
         let context = self.jobs.context.clone();
+        let dirs = Vec::from_iter(attempts.iter().map(|&attempt| layout::attempt_dir(&context.home, attempt)));
         let works = Vec::from_iter(dirs.iter().map(|dir| dir.join("work")));
         let may_wait = dirs.len() < GATHER_MAX && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR);
         if may_wait && !self.table.is_empty() && !context.blobs.is_worth_keeping(&works) {
             return;
         }
         *removed_at = Some(Instant::now());
-        let dirs = std::mem::take(dirs);
+        let attempts = std::mem::take(attempts);
         spawn::blocking(move || {
             context.blobs.keep_spare(&works, &context.home.jobs());
             dirs.iter().for_each(|dir| job_files::remove_or_log(dir));
+            attempts.into_iter().for_each(|attempt| masks::remove(&context.home, attempt));
         });
     }
 

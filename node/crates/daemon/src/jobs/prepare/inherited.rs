@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use proto::private::credential::credential_in;
+
 /// Variables of the daemon that jobs inherit.
 const NAMES: [&str; 27] = [
     "PATH",
@@ -41,13 +43,13 @@ const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
 /// `configured` replaces the variables of the daemon. The result always has `PATH`.
 pub(crate) fn variables(configured: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let own = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let mut env: BTreeMap<String, String> = own.filter(|(name, _)| is_inherited(name)).collect();
+    let mut env: BTreeMap<String, String> = own.filter(|(name, value)| is_inherited(name, value)).collect();
     env.entry("PATH".to_owned()).or_insert_with(|| PATH_DEFAULT.to_owned());
     env.extend(configured.clone());
     env
 }
 
-fn is_inherited(name: &str) -> bool {
+fn is_inherited(name: &str, value: &str) -> bool {
     NAMES.contains(&name)
-        || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !api::submit::secret::is_credential(name))
+        || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && credential_in(name, value).is_none())
 }

@@ -7,8 +7,8 @@ pub(crate) mod inherited;
 mod missing;
 mod order;
 pub(crate) mod place;
+mod private;
 mod python;
-mod secrets;
 mod shared_inputs;
 pub(crate) mod short_paths;
 mod start_files;
@@ -30,8 +30,8 @@ use crate::jobs::rounds::{meeting, sharing};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::workspaces::Hosted;
 pub(super) use order::order;
+pub(super) use private::JobValues;
 pub(super) use python::python;
-pub(super) use secrets::secrets;
 use shared_inputs::SharedInputs;
 
 /// The environment variables that the steps add to those of every job.

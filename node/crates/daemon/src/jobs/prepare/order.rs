@@ -68,6 +68,7 @@ fn on_host(jobs: &Jobs, run: &LocalAttempt, extra: BTreeMap<String, String>) -> 
     };
     place::apply(jobs, run, &mut start);
     sharing::apply(jobs, run, &mut start);
+    super::private::list_origins(run, &mut start.env);
     JobOrder { start, rights }
 }
 

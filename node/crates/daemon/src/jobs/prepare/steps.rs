@@ -89,7 +89,7 @@ pub(super) async fn continuing(jobs: &Jobs, run: &LocalAttempt) -> Result<LocalA
         let record = jobs.job(job).map_err(|_| NOT_YET)?.unwrap_or_default();
         let checkpoints: Vec<_> = rules::checkpoint::kept(&record).copied().collect();
         for checkpoint in &checkpoints {
-            if !run.replication.is_lost(checkpoint.bundle.manifest).await {
+            if !run.replication.is_lost(rules::keeping::Root::manifest(checkpoint.bundle.manifest)).await {
                 return Ok(run.with_spec(|spec| spec.options.resume = Some(Resume { job, checkpoints })));
             }
             layout::note_in_log(run, &format!("a checkpoint of job {job} was removed, so it is not used"));

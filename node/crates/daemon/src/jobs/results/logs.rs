@@ -2,22 +2,20 @@
 //! node. The log of an ended attempt is in a log entry of the cluster if it is small, else in a blob.
 
 use std::io::{Read as _, Seek as _, SeekFrom};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::history::event::LogRef;
 use proto::history::record::{AttemptKey, JobRecord};
 use proto::{AttemptId, JobId, NodeId};
-use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use crate::error::{NodeError, is_out_of_files};
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::log_path;
+use crate::jobs::attempt::{layout, masks};
 use crate::jobs::results::log_times;
 use crate::peer_messages::{LOG_CHUNK_MAX, read_message, write_message};
 use crate::peer_requests::PeerCall;
@@ -322,13 +320,12 @@ async fn local(
     max: usize,
     wait: Duration,
 ) -> std::io::Result<Option<LogChunk>> {
-    let path = log_path(&jobs.context.home, attempt);
     let deadline = Instant::now() + wait;
     let mut look = LOOK_MIN;
     loop {
         // This check comes before the read, so that output from just before the end is not missed.
         let ended = layout::is_recorded(jobs, attempt);
-        let bytes = match read_file(&path, offset, max) {
+        let bytes = match masks::read_log(&jobs.context.home, attempt, offset, max, ended) {
             Ok(bytes) => bytes,
             Err(error) if is_out_of_files(&error) => return Err(error),
             Err(_) => return Ok(None),
@@ -343,10 +340,6 @@ async fn local(
         tokio::time::sleep(look).await;
         look = (look * 2).min(LOOK_MAX);
     }
-}
-
-pub(crate) fn read_file(path: &Path, offset: u64, max: usize) -> std::io::Result<Vec<u8>> {
-    read_from(&mut job_files::open(path, OFlags::RDONLY, 0)?, offset, max)
 }
 
 fn read_from(file: &mut std::fs::File, offset: u64, max: usize) -> std::io::Result<Vec<u8>> {

@@ -1,15 +1,14 @@
 //! Finds the exception of a Python program at the end of its log. Only a program that imports `foundations` reports its
 //! exception itself.
 
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Write as _};
 
 use exec::protocol::LOG_MODE;
 use proto::model::track::ErrorNote;
 use proto::{AttemptId, Ending};
-use rustix::fs::OFlags;
 
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout;
+use crate::jobs::attempt::{layout, masks};
 
 /// Number of bytes at the end of the log that are searched.
 const TAIL_BYTES: u64 = 64 << 10;
@@ -71,11 +70,8 @@ pub(crate) fn note_remedy(jobs: &Jobs, run: &crate::jobs::LocalAttempt, ending: 
 }
 
 fn tail(jobs: &Jobs, attempt: AttemptId) -> io::Result<String> {
-    let mut log = job_files::open(&layout::log_path(&jobs.context.home, attempt), OFlags::RDONLY, 0)?;
-    let start = log.metadata()?.len().saturating_sub(TAIL_BYTES);
-    log.seek(SeekFrom::Start(start))?;
-    let mut tail = Vec::new();
-    log.take(TAIL_BYTES).read_to_end(&mut tail)?;
+    let start = layout::log_len(&layout::log_path(&jobs.context.home, attempt)).saturating_sub(TAIL_BYTES);
+    let tail = masks::read_log(&jobs.context.home, attempt, start, TAIL_BYTES as usize, true)?;
     Ok(String::from_utf8_lossy(&tail).into_owned())
 }
 

@@ -7,8 +7,9 @@ use proto::directory::private::PRIVATE_FILE;
 use proto::directory::{ORDER_FILE, is_of_editor};
 use proto::model::blob::FileKind;
 use proto::model::codec::{encode_body, from_text};
-use proto::model::job_options::secret_parts;
 use proto::pipeline::{Condition, Plan, job_inputs};
+use proto::private::secret::NamedSecret;
+use proto::private::shell::Shell;
 use proto::reuse::dated::digits;
 use proto::reuse::observation::SubmittedFiles;
 use proto::reuse::outside::{names_home, names_times};
@@ -23,7 +24,6 @@ use super::traces::KnownAnswers;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::prepare::steps::{self, Source};
-use crate::replication::secret_copies::named_secrets;
 
 const CODE_BYTES_MAX: u64 = 1 << 20;
 
@@ -76,13 +76,14 @@ impl<'a> GroupKeys<'a> {
             Self { group, spec, submitter, files, named, answers: KnownAnswers::default(), parts: Vec::new() };
         services.revisions().for_each(|it| keys.add(JobKey::SERVICES.to_owned(), &it));
         keys.add(JobKey::CODE.to_owned(), &code);
-        for name in spec.secrets.iter().filter(|name| !is_token(secret_parts(name).0)) {
-            // Each value has a random id. The value of the job's node replaces that of the submitter's node.
-            jobs.replication.publish_secrets().await?;
-            let all = named_secrets(&jobs.context.store)?.into_iter().filter(|it| it.name == *name);
-            let ids: Vec<_> = all.map(|it| (it.root.id, it.node == submitter && !it.is_inherited)).collect();
-            keys.add(format!("the secret {name}"), &(&ids, (ids.len() > 1).then_some(&spec.requirement.nodes)));
+        let counted_secrets = Vec::from_iter(spec.secret_variables().filter(|name| !is_token(name)));
+        let all_secrets = if counted_secrets.is_empty() { Vec::new() } else { jobs.private.secrets().await? };
+        for name in counted_secrets {
+            // Each value has a random id.
+            let secret = NamedSecret::for_job(&all_secrets, spec, name, submitter);
+            keys.add(format!("the secret {name}"), &secret.map(|it| it.id));
         }
+        keys.add(JobKey::SHELL.to_owned(), &counted_shell(jobs, spec).await?.values);
         for (job, input) in job_inputs(spec) {
             let (source, name) =
                 (source(jobs, job, input.has_all_trials(), foreseen).await?, format!("the input {}", input.path));
@@ -123,6 +124,18 @@ impl<'a> GroupKeys<'a> {
         self.parts.iter().for_each(|(name, hash)| key.add(name, hash));
         key
     }
+}
+
+/// The variables that a job gets from its shell, without personal tokens.
+pub(super) async fn counted_shell(jobs: &Jobs, spec: &GroupSpec) -> Result<Shell, NodeError> {
+    let Some(reference) = spec.shell() else { return Ok(Shell::default()) };
+    let unreachable = || NodeError::Unreachable("the variables of its shell".to_owned());
+    let mut shell = jobs.private.shell(reference).await?.ok_or_else(unreachable)?;
+    let is_replaced =
+        |name: &str| spec.env.get(name).is_some_and(|value| (name, value.as_str()) != ("PYTHONPATH", "."));
+    shell.values.retain(|name, _| !is_token(name) && !is_replaced(name));
+    shell.values.retain(|name, _| spec.secret_variables().all(|secret| secret != name));
+    Ok(shell)
 }
 
 pub(super) async fn manifest(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest, NodeError> {

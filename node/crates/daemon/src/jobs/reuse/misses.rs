@@ -15,7 +15,7 @@ use proto::reuse::untraced::{doubt, obstacle_to_tracing};
 use proto::reuse::{DIFF_FILE, JobKey};
 use proto::{Collection, ContentId, GroupSpec, JobId, JobState, Manifest};
 
-use super::keys::{GroupKeys, code, manifest, submitted};
+use super::keys::{GroupKeys, code, counted_shell, manifest, submitted};
 use super::traces::read_list;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
@@ -171,6 +171,13 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
         if parts.is_empty() {
             return Ok(format!("the last job with this command, {job}, has not succeeded"));
         }
+    }
+    if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::SHELL)
+        && let Ok(old) = counted_shell(readable.jobs, &spec).await
+        && let Ok(new) = counted_shell(readable.jobs, keys.spec).await
+    {
+        let names = Vec::from_iter(new.differences(&old).into_iter().map(str::to_owned));
+        *part = format!("the variable{} {}", if names.len() == 1 { "" } else { "s" }, listed(&names));
     }
     if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::CODE)
         && let Ok(old) = submitted(readable.jobs, &spec).await

@@ -20,6 +20,7 @@ use super::watch::warn_if_alone;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
+use crate::jobs::attempt::masks;
 use crate::jobs::attempt::ranks::finished;
 use crate::jobs::checkpoints::store::keep_looking;
 use crate::jobs::{Jobs, LocalAttempt};
@@ -143,8 +144,7 @@ async fn log_tail(jobs: &Arc<Jobs>, run: &LocalAttempt, rank: usize, end: Option
     let Some(size) = own().or(end.and_then(|end| Some(end.log.as_ref()?.size))) else { return String::new() };
     let offset = size.saturating_sub(TAIL_BYTES);
     let bytes = if rank == 0 {
-        crate::jobs::results::logs::read_file(&log_path(&run.context.home, run.attempt), offset, TAIL_BYTES as usize)
-            .ok()
+        masks::read_log(&run.context.home, run.attempt, offset, TAIL_BYTES as usize, true).ok()
     } else {
         let key = AttemptKey::of(run.attempt.of_rank(rank), run.spec.round()[rank]);
         let chunk = jobs.log_chunk(run.attempt.job, Some(key), offset, TAIL_BYTES as usize, Duration::ZERO).await;

@@ -24,6 +24,7 @@ use crate::bundle::contents;
 use crate::context::{Context, unix_ms};
 use crate::jobs::attempt::layout::attempt_dir;
 pub use crate::jobs::attempt::layout::{artifacts_dir, track_path};
+use crate::jobs::attempt::masks;
 use crate::jobs::tracks::usage::Meter;
 use crate::jobs::tracks::{imports, usage};
 use crate::jobs::{Jobs, LocalAttempt};
@@ -92,6 +93,7 @@ impl Live {
 /// and one for the sealed result, because both readers may be in use at the same time.
 fn reader(home: &Home, attempt: AttemptId, points: &str) -> TrackReader {
     TrackReader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
+        .masking(masks::path(home, attempt))
 }
 
 impl Tracks {

@@ -24,6 +24,14 @@ pub(crate) fn id_of(hash: &str) -> &str {
     hash.get(..ID_LENGTH).unwrap_or(hash)
 }
 
+/// The id of the token from which the request or its job comes, if that token may not use secrets.
+pub(crate) fn token_without_secrets() -> Option<String> {
+    let rights = super::current()?;
+    let id = rights.from_token.clone()?;
+    let (_, token) = rights.policy.tokens.range(id.clone()..).next().filter(|(hash, _)| id_of(hash) == id)?;
+    (!token.secrets).then_some(id)
+}
+
 /// Whether the token with this id has expired or was revoked.
 pub(crate) fn has_ended(node: &NodeHandle, id: &str) -> Result<bool, NodeError> {
     let policy = node.policy()?;

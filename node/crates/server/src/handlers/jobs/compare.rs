@@ -63,7 +63,9 @@ pub(super) async fn comparison(
     has_equal: bool,
 ) -> Result<JobComparison, ApiError> {
     name_other_jobs(node, &mut experiments)?;
-    let mut all = by_step(experiments.iter().map(ComparedExperiment::properties).collect(), PartialEq::eq);
+    let jobs = Vec::from_iter(experiments.iter().flat_map(|it| &it.jobs).map(|(_, job)| job));
+    let variables = super::compared_variables::properties(node, &jobs, has_equal).await?;
+    let mut all = by_step(experiments.iter().map(|it| it.properties(&variables)).collect(), PartialEq::eq);
     let submitted: Vec<SubmittedBy<'_>> = experiments.iter().map(|it| it.jobs.as_slice()).collect();
     let differences = FileDifferences::read(node, index, &submitted, has_equal).await?;
     let with_keys = differences.add_properties(node, &mut all).await;
@@ -104,8 +106,14 @@ impl ComparedExperiment {
     }
 
     /// A pipeline has its own parameters and metrics, and what each of its steps got.
-    fn properties(&self) -> Vec<(String, JobProperties)> {
-        let mut all: Vec<_> = self.jobs.iter().map(|(step, job)| (step.clone(), properties(job))).collect();
+    fn properties(&self, private_variables: &BTreeMap<String, JobProperties>) -> Vec<(String, JobProperties)> {
+        let mut all = Vec::new();
+        for (step, job) in &self.jobs {
+            let mut values = private_variables.get(&job.line.id).cloned().unwrap_or_default();
+            values.retain(|name, _| job.secrets.iter().all(|secret| name.strip_prefix("env ") != Some(secret)));
+            values.extend(properties(job));
+            all.push((step.clone(), values));
+        }
         if self.whole.is_pipeline() {
             let is_of_step = |name: &str| CompareKind::of(name) <= CompareKind::Package;
             for (_, values) in &mut all {

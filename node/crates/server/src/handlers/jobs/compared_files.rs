@@ -228,8 +228,10 @@ impl FileDifferences {
 fn add_keys(file: &str, versions: &[FileSettings], all: &mut [JobProperties]) -> bool {
     let mut keys: BTreeSet<&String> = versions.iter().flat_map(FileSettings::keys).collect();
     keys.retain(|key| versions.iter().any(|version| version.get(*key) != versions[0].get(*key)));
-    let has_secret = keys.iter().any(|key| settings_files::is_secret(key));
-    keys.retain(|key| !settings_files::is_secret(key));
+    let is_secret =
+        |key: &String| versions.iter().filter_map(|it| it.get(key)).any(|value| settings_files::is_secret(key, value));
+    let has_secret = keys.iter().any(|key| is_secret(key));
+    keys.retain(|key| !is_secret(key));
     if !(1..=CHANGED_KEYS_MAX).contains(&keys.len()) {
         return false;
     }

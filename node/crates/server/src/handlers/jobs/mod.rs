@@ -3,6 +3,7 @@
 pub(crate) mod change;
 mod compare;
 mod compared_files;
+mod compared_variables;
 mod corrections;
 pub(crate) mod current;
 pub(crate) mod curves;

@@ -146,12 +146,12 @@ pub(crate) async fn rerun(
     if !may_reuse {
         note_first_run(&node, id, &submitted.spec, &mut spec).await?;
     }
-    check_secrets(&spec.secrets, &node, &caller)?;
     versions::check_inputs(&node, &mut spec).await?;
     versions::check_repeatable(&node, &spec).await?;
     submission::work::adopt(&node, &caller, &mut spec).await?;
     spec.user = acting_user::of_request(&caller).await?;
     require_own_function(&spec, &submitted.spec.user)?;
+    check_secrets(&node, &caller, &spec).await?;
     let mut response = accept(&node, repeats::request_id(), spec, &view, &names).await?;
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
