@@ -12,7 +12,7 @@ const FILES_PER_TYPE_NAME_MAX: usize = 2;
 const LAYERS: [&str; 7] = ["blobs", "exec", "metrics", "net", "objects", "store", "tracer"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 13] = [
+const FEATURES: [&str; 14] = [
     "archive",
     "backup",
     "cache",
@@ -22,6 +22,7 @@ const FEATURES: [&str; 13] = [
     "jobs",
     "journals",
     "keeper",
+    "private",
     "replication",
     "sweeps",
     "versions",
@@ -72,8 +73,10 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("cleanup", "inventory", "what it names is not removed"),
     ("cleanup", "keeper", "a copy goes only if other nodes have the item"),
     ("inventory", "jobs", "the runs of MLflow clients have a state of their own"),
-    ("inventory", "replication", "it has the names of secrets"),
-    ("backup", "replication", "secrets of removed nodes come from their copies"),
+    ("backup", "private", "secrets and the variables of shells are saved on request"),
+    ("jobs", "private", "a job gets its secrets and the variables of its user's shell"),
+    ("keeper", "private", "private values are copied like files"),
+    ("private", "replication", "the names of secrets must be current, and it knows which nodes have a value"),
     ("keeper", "inventory", "what it names is copied"),
     ("keeper", "replication", "it knows which nodes have an item"),
     ("keeper", "versions", "only the changed parts of a version are fetched"),

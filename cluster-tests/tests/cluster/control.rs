@@ -158,7 +158,7 @@ fn files_with(dir: &Path, needle: &[u8]) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
-fn a_secret_of_the_submitting_node_reaches_the_job_on_another_and_nothing_else() {
+fn a_secret_reaches_the_job_on_another_node_and_nothing_else() {
     let lab = Lab::start(3);
     let value = "kR7-quite-secret-0451";
     lab.node(0).run_with(&["secret", "set", "LAB_TOKEN"], value.as_bytes()).ok();
@@ -169,13 +169,8 @@ fn a_secret_of_the_submitting_node_reaches_the_job_on_another_and_nothing_else()
     let record = lab.wait_ended(2, &job, DEADLINE);
     assert_eq!(text(&record, "state"), "completed", "{record}");
     assert_eq!(lab.logs(2, &job).trim(), value.len().to_string());
-    // A node without the secret rejects submissions that need it.
-    let refused = lab.fnode(1, &["submit", "--no-bundle", "--secret", "LAB_TOKEN", "--", "true"]);
-    assert_eq!(refused.code, Some(1), "{}", refused.err);
-    let line = "fnode: n1 has no secret \"LAB_TOKEN\"; set it first with: fnode secret set LAB_TOKEN\n";
-    assert_eq!(refused.err, line);
     let mut kept = files_with(lab.path("").as_path(), value.as_bytes());
     // The keeper stores copies there, so that the secret outlives its node.
-    kept.retain(|path| !(0..3).any(|node| path.starts_with(lab.home(node).join("secrets/.copies"))));
-    assert_eq!(kept, [lab.home(0).join("secrets/LAB_TOKEN")], "the secret is in no other file");
+    kept.retain(|path| !(0..3).any(|node| path.starts_with(lab.home(node).join("secrets"))));
+    assert!(kept.is_empty(), "the secret is in no other file: {kept:?}");
 }

@@ -104,14 +104,12 @@ class Windows(support.Case):
         self.assertIn(r"--data=D:\images is a path of this machine", warning)
 
     def test_options_get_the_values_of_this_machine(self):
-        os.environ["SEED"] = "7"
         with open("p.json", "wb") as file:
             file.write('{"a":\r\n1}'.encode("utf-16"))
         given = ["--env", "SEED", "--params=p.json", "--checkpoint", r"out\last", "--", "--env", "X"]
-        expected = ["--env=SEED=7", '--params={"a":\n1}', "--checkpoint=out/last", "--", "--env", "X"]
-        self.assertEqual(submit.with_local_values(given, self.fail), expected)
-        for wrong in ["--env", "NOT_SET"], ["--params", "missing.json"]:
-            self.assertRaisesRegex(ConfigurationError, wrong[1], submit.with_local_values, wrong, self.fail)
+        expected = ["--env", "SEED", '--params={"a":\n1}', "--checkpoint=out/last", "--", "--env", "X"]
+        self.assertEqual(submit.with_local_values(given), expected)
+        self.assertRaisesRegex(ConfigurationError, "missing", submit.with_local_values, ["--params", "missing.json"])
 
     def test_the_content_decides_what_is_executable(self):
         self.write("p/run", "#!/bin/sh\n")

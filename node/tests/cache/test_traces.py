@@ -440,9 +440,9 @@ class VariablesAndSteps(TracedCase):
         for rate in ("0.5", "0.9"):
             self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **shell), "run")
             done = self.run_in(root, "sh", "outer.sh", LR=rate, **shell)
-            self.assertEqual(done.stdout, f"{rate}\n1\nHP_DEPTH=3\n")
-        self.assertIn("does not get your MY_TOKEN,", done.stderr)
-        self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **{**shell, "UNRELATED": "2"}), "reuse")
+            self.assertEqual(done.stdout, f"{rate} a\n1\nHP_DEPTH=3\n")
+        self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **shell, HF_TOKEN="own", TMUX="1"), "reuse")
+        self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **{**shell, "UNRELATED": "2"}), "run")
 
     @pytest.mark.gate
     def test_steps_are_traced_get_variables_and_name_an_outdated_file(self):

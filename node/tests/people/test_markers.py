@@ -19,14 +19,15 @@ from testing.lab import ROOT, Lab, files_below, until
 
 API = "/api/fnode/v1"
 SEED = int(os.environ.get("FNODE_TEST_SEED", "0"))
-# Prints a digest of all that Ada has planted, and nothing that has a marker.
+# Prints a digest of all that Ada has planted, and the two values that a log masks.
 PROBE = """
 import glob, hashlib, os, sys, time
 
 paths = sorted([".env", "notes.txt", "draft.bak", "tracked.pem", *glob.glob("*.key"), *glob.glob("vault/*")])
 seen = [(open(path).read(), os.stat(path).st_mode & 0o777) for path in paths]
-seen += [os.environ.get(name) for name in {variables}]
-print("digest", hashlib.sha256(repr(seen).encode()).hexdigest(), flush=True)
+seen += [os.environ[name] for name in ("NOTE", "DB_PASSWORD", "STORED")]
+print("digest", hashlib.sha256(repr(seen).encode()).hexdigest())
+print(os.environ["STORED"], os.environ["DB_PASSWORD"], flush=True)
 os.makedirs("results", exist_ok=True)
 with open("results/score.txt", "w") as file:
     file.write("a public result")
@@ -43,6 +44,7 @@ if "--serve" in sys.argv:
 while "--stay" in sys.argv:
     time.sleep(1)
 """
+SECRET = ["--secret", "STORED"]
 SWEEP = "program: probe.py\nmethod: grid\nparameters:\n  rate: [1]\n"
 PIPELINE = "steps:\n  first: {command: python3 probe.py}\n  second: {command: python3 probe.py, inputs: [first]}\n"
 # The values that a parameter of a query gets, one at a time.
@@ -64,7 +66,7 @@ class Markers(unittest.TestCase):
         self.bob.variables["FNODE_TOKEN"] = self.tokens["bob"]
         self.ada.variables["XDG_CONFIG_HOME"] = self.ada.home / ".config"
         self.project = self.ada.home / "vision"
-        self.private_paths, self.variables = [], []
+        self.private_paths = []
 
     def marker(self, what):
         text = f"m{self.random.getrandbits(96):024x}"
@@ -99,7 +101,11 @@ class Markers(unittest.TestCase):
         self.private_file("saves/first.pt", "an ignored file in a checkpoint directory")
         self.git("remote", "add", "origin", f"https://ada:{self.marker('a password in .git/config')}@example.org/a.git")
         (self.project / "vault").chmod(0o700)
-        self.ada.write("vision/probe.py", PROBE.format(variables=self.variables))
+        for name in "NOTE", "DB_PASSWORD":
+            self.ada.variables[name] = self.marker(f"the variable {name}")
+        self.secret = self.marker("a secret")
+        self.fnode("secret", "set", "STORED", "--file", self.ada.write("stored.txt", self.secret))
+        self.ada.write("vision/probe.py", PROBE)
         self.ada.write("vision/sweep.yaml", SWEEP)
         self.ada.write("vision/pipeline.yaml", PIPELINE)
 
@@ -116,30 +122,32 @@ class Markers(unittest.TestCase):
         *_, url, _, fingerprint = self.logins["ada"]
         away = {"FNODE_HOME": None, "FNODE_BIN": None, "FNODE_USER": None}
         login = {"FNODE_URL": url, "FNODE_FINGERPRINT": fingerprint, "FNODE_TOKEN": self.tokens["ada"]}
-        self.python("-m", "foundations._laptop", "submit", "--git", "--", "python3", "probe.py", **away, **login)
+        self.python("-m", "foundations._laptop", "submit", "--git", *SECRET, "--", "python3", "probe.py", **away, **login)
 
     def enter(self):
         """Starts the work of every entrance."""
-        probe = ["--cpus", "0.1", "--", "python3", "probe.py"]
+        probe = [*SECRET, "--cpus", "0.1", "--", "python3", "probe.py"]
         submit = (
-            "import foundations; foundations.submit(job_directory='.', command=['probe.py'], stream_job_logs=False)"
+            "import foundations\n"
+            "foundations.submit(job_directory='.', command=['probe.py'], secret='STORED', stream_job_logs=False)"
         )
+        tool = "probe=python3 probe.py --serve"
         entrances = [
             lambda: self.fnode("submit", "--name", "plain", "--cache", *probe),
             lambda: self.fnode("submit", "--name", "with-git", "--git", *probe),
             lambda: self.fnode("submit", "--name", "saving", "--checkpoint", "saves", *probe),
             lambda: self.fnode("submit", "--name", "running", *probe, "--stay"),
-            lambda: self.fnode("sweep", "start", "sweep.yaml", "--name", "search"),
-            lambda: self.fnode("pipeline", "run", "pipeline.yaml", "--name", "steps"),
+            lambda: self.fnode("sweep", "start", "sweep.yaml", "--name", "search", *SECRET),
+            lambda: self.fnode("pipeline", "run", "pipeline.yaml", "--name", "steps", *SECRET),
             lambda: self.fnode("service", "start", "answers", ".", *probe, "--serve"),
-            lambda: self.fnode("workspace", "start", "notes", ".", "--cpus", "0.1", "--tool", "probe=python3 probe.py --serve"),
+            lambda: self.fnode("workspace", "start", "notes", ".", *SECRET, "--cpus", "0.1", "--tool", tool),
             lambda: self.python("-c", submit, FOUNDATIONS_COMMAND_LINE="True"),
             self.from_laptop,
         ]
         self.random.shuffle(entrances)
         for entrance in entrances:
             entrance()
-        self.digest = self.python("probe.py", "--track").split()[1]
+        self.digest = self.python("probe.py", "--track", STORED=self.secret).split()[1]
         # No job has this directory.
         self.private_file("later.secret", "a file of a schedule that has not run", 0o600)
         self.fnode("schedule", "add", "0 0 1 1 *", "--name", "yearly", *probe)
@@ -172,7 +180,7 @@ class Markers(unittest.TestCase):
     def check(self, data, request):
         """An error may repeat what Bob has sent."""
         for marker, what in self.markers.items():
-            if marker.encode() in data and marker not in request:
+            if (marker.encode() in data or marker.encode()[::-1] in data) and marker not in request:
                 self.fail(f"bob sees {what} through {request} (seed {SEED})")
 
     def attempt(self, method, path, body=None):
@@ -280,8 +288,10 @@ class Markers(unittest.TestCase):
                 self.attempt("GET", f"/api/2.0/mlflow/{route}?run_id={job.replace('-', '')}")
 
     def use_commands(self):
-        show_all = ["--", "sh", "-c", "find -L . -type f -print -exec cat {} +"]
+        # A mask would hide a value that the job has got, so the job reverses it.
+        show_all = ["--", "sh", "-c", "find -L . -type f -print -exec cat {} +; env | rev"]
         self.bob.write("own/probe.py", "print('mine')")
+        self.bob.run("secret", "set", "STORED", "--file", self.bob.write("stored.txt", "the value of bob"))
         mine = self.bob.json("submit", "own", "--project", "vision", "--cache", "--", "python3", "probe.py")["id"]
         for number, job in enumerate(self.jobs):
             self.command("job", "show", job, "--json")

@@ -290,14 +290,11 @@ fn users_who_are_let_in_do_not_administer_the_node() {
         &["node", "drain", "alpha"],
         &["node", "label", "alpha", "rack=b"],
         &["node", "remove", "alpha", "--yes"],
-        &["secret", "list"],
-        &["secret", "remove", "HF_TOKEN"],
     ] {
-        let hint = if command[0] == "secret" { "for secrets of your own" } else { "ask the owner, or root" };
-        machine.refused(ADA, command, &format!("only the owner of this node may do that; {hint}"));
+        machine.refused(ADA, command, "only the owner of this node may do that; ask the owner, or root");
     }
     let with_secret = ["submit", "--no-bundle", "--project", "p", "--secret", "HF_TOKEN", "--", "true"];
-    machine.refused(ADA, &with_secret, "secret \"HF_TOKEN\" belongs to the owner of this node");
+    machine.refused(ADA, &with_secret, "has a secret \"HF_TOKEN\"; set it first");
     machine.refused(EVE, &["status"], "this node is not open to your user; ask its owner to add you to users");
     let result = machine.run(ADA, &["shutdown"]);
     assert_eq!(result.code, Some(1), "{}{}", result.out, result.err);

@@ -473,7 +473,7 @@ fn unknown_and_ambiguous_ids_are_refused() {
     node.refused(&["node", "show", "zeta"], 1, "there is no node \"zeta\"; see fnode node list");
     node.refused(&["node", "label", "alpha", "--remove", "rack"], 1, "alpha has no label \"rack\"");
     node.refused(&["node", "remove", "alpha", "--yes"], 1, "a node cannot remove itself");
-    node.refused(&["secret", "remove", "TOKEN"], 1, "alpha has no secret \"TOKEN\"; see fnode secret list");
+    node.refused(&["secret", "remove", "TOKEN"], 1, "has no secret \"TOKEN\"; see fnode secret list");
 }
 
 #[test]
@@ -487,13 +487,13 @@ fn secrets_reach_jobs_and_nothing_else() {
     assert_eq!(result.out, "3\n", "{}", result.err);
     let id = node.json(&["jobs"])["jobs"][0]["id"].as_str().unwrap().to_owned();
     let missing = ["submit", "--no-bundle", "--secret", "OTHER", "--", "true"];
-    node.refused(&missing, 1, "alpha has no secret \"OTHER\"; set it first with: fnode secret set OTHER");
+    node.refused(&missing, 1, "has a secret \"OTHER\"; set it first with: fnode secret set OTHER");
     assert_eq!(
         node.run_with(&["secret", "set", "EMPTY"], "\n").err,
         "fnode: the value is empty; write it to standard input, or use --file\n"
     );
     node.ok(&["secret", "remove", "TOKEN"]);
-    node.refused(&["job", "rerun", &id], 1, "alpha has no secret \"TOKEN\"; set it first");
+    node.refused(&["job", "rerun", &id], 1, "has a secret \"TOKEN\"; set it first");
     assert_eq!(node.json(&["secret", "list"])["names"], json!([]));
 }
 

@@ -220,21 +220,23 @@ fn a_job_cannot_read_files_of_the_node_through_symlinks() {
     let node = Node::started("alpha");
     let secret = "what no job may read";
     assert_eq!(node.run_with(&["secret", "set", "TOKEN"], secret).code, Some(0));
+    let copies = std::fs::read_dir(node.home().join("secrets/.copies")).unwrap();
+    let copy = format!("COPY={}", copies.map(|entry| entry.unwrap().path()).next().unwrap().display());
     let scripts = [
-        "cd .. && rm -r work && ln -s $FNODE_HOME/secrets work",
-        "rm ../log && ln -s $FNODE_HOME/secrets/TOKEN ../log",
-        "cd $FNODE_ATTEMPT_DIR && d=$PWD && cd .. && mv $d aside && mkdir $d && ln -s $FNODE_HOME/secrets/TOKEN $d/log",
-        "rmdir $FNODE_CHECKPOINT_DIR && ln -s $FNODE_HOME/secrets $FNODE_CHECKPOINT_DIR; exit 1",
-        "rmdir $FNODE_ARTIFACTS_DIR; ln -s $FNODE_HOME/secrets $FNODE_ARTIFACTS_DIR; echo '[\"t\",\"a\",\"b\"]' > $FNODE_TRACK",
+        "cd .. && rm -r work && ln -s ${COPY%/*} work",
+        "rm ../log && ln -s $COPY ../log",
+        "cd $FNODE_ATTEMPT_DIR && d=$PWD && cd .. && mv $d aside && mkdir $d && ln -s $COPY $d/log",
+        "rmdir $FNODE_CHECKPOINT_DIR && ln -s ${COPY%/*} $FNODE_CHECKPOINT_DIR; exit 1",
+        "rmdir $FNODE_ARTIFACTS_DIR; ln -s ${COPY%/*} $FNODE_ARTIFACTS_DIR; echo '[\"t\",\"a\",\"b\"]' > $FNODE_TRACK",
     ];
     for script in scripts {
-        let id = node.submit(&[], &["sh", "-c", script]);
+        let id = node.submit(&["--env", &copy], &["sh", "-c", script]);
         node.ended(&id);
         assert!(!node.run(&["logs", &id]).out.contains(secret), "{script}");
     }
     let found = Command::new("grep").args(["-rl", "--exclude-dir=.copies", secret]).arg(node.home()).output().unwrap();
     let found = String::from_utf8(found.stdout).unwrap();
-    assert_eq!(found.trim(), node.home().join("secrets/TOKEN").display().to_string(), "it was copied");
+    assert_eq!(found.trim(), "", "it was copied");
 }
 
 /// A Python that every user can execute.

@@ -15,6 +15,7 @@ from node.tests.run import desk_case
 from node.tests.run.desk_case import ROOT, until
 from node.tests.run.entrances import ENTRANCES, Submitter
 from testing import tiers
+from testing.lab import files_with
 
 
 # These look like entrances, and start no work with the files of a user.
@@ -49,31 +50,22 @@ if given.stay:
     listener = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
     time.sleep(600)
 """
-# The name of a variable, its value, and the text by which a program reads it. Libraries read those without a text.
-HARMLESS = [
-    ("DROPOUT", "0.9", "os.environ['DROPOUT']"),
-    ("LEARNING_RATE", "3e-4", "class Settings: learning_rate: float"),
-    ("Warmup_Steps", "100", "getenv('WARMUP_STEPS')"),
-    ("HP_DEPTH", "3", "name.startswith('HP_')"),
-    ("TUNE_WIDTH", "a b='c'", "env_prefix = 'tune_'; width: str"),
-    ("MODEL__LAYERS", "4", "model: Model; layers: int"),
-    ("NO_AUGMENTING", "", "'NO_AUGMENTING' in os.environ"),
-    ("LOADER", "pin_memory=true,max_tokens=5", "$LOADER"),
-    ("VALID_FRACTION", "0.1", "os.environ[f'{split}_FRACTION']"),
-    ("LANGUAGE", "fr", "getenv('LANGUAGE')"),
-    ("MKL_CBWR", "AUTO", ""),
-    ("PYTHONHASHSEED", "7", ""),
-]
-PRIVATE = [
-    ("HUB_TOKEN", "made-up-1", "hub_token: str"),
-    ("DB_DSN", "host=db user=ada password=made-up-2", "$DB_DSN"),
-    ("ODBC_CONNECTION", "Server=db;Pwd=made-up-3", "odbc_connection"),
-    ("DB_URL", "postgres://ada:made-up-4@db", "$DB_URL"),
-    ("STORE", '{"apiKey": "made-up-5"}', "$STORE"),
-    ("HEADER", "Bearer made-up-6", "$HEADER"),
-    ("SCRATCH_PLACE", "/made-up-7/ada", "$SCRATCH_PLACE"),
-    ("WANDB_API_KEY", "made-up-8", ""),
-]
+# No file of the project names these.
+VARIABLES = {
+    "DROPOUT": "0.9",
+    "Warmup_Steps": "100",
+    "TUNE_WIDTH": "a b='c'",
+    "NO_AUGMENTING": "",
+    "MAX_TOKENS": "512",
+    "METRIC": "recall@10",
+    "TZ": "JST-9",
+    "PROMPT": "two\nlines, ü",
+    "HUB_TOKEN": "made-up-1",
+    "DB_DSN": "host=db user=ada password=made-up-2",
+    "DB_URL": "postgres://ada:made-up-3@db",
+    "SCRATCH_PLACE": "/made-up-4/ada",
+    "WANDB_API_KEY": "made-up-5",
+}
 
 
 def seeds():
@@ -106,18 +98,11 @@ class Experiment:
         (self.directory / chance.choice(sorted(files))).chmod(0o755)
 
     def add_variables(self, chance):
-        harmless, private = chance.sample(HARMLESS, 5), chance.sample(PRIVATE, 4)
-        for number, (_, _, text) in enumerate(harmless + private):
-            self.case.write(
-                {chance.choice([f"use{number}.py", f"conf/use{number}.yaml", f"bin/use{number}"]): f"# {text}\n"}
-            )
-        self.private = {name for name, _, _ in private}
-        self.shell = {name: value for name, value, _ in harmless + private}
+        names = chance.sample(sorted(VARIABLES), 9)
+        self.shell = {name: VARIABLES[name] for name in names}
         self.shell["PYTHONPATH"] = chance.choice([None, "lib", str(self.directory / "lib")])
-        self.case.write({"names.py": "# f'unrelated_{number}'"})
-        self.shell["UNRELATED_TO_ALL"] = "1"
-        self.changed = harmless[0][0]
-        self.earlier_shell = {**self.shell, self.changed: "1", harmless[1][0]: None}
+        self.changed = names[0]
+        self.earlier_shell = {**self.shell, self.changed: "1", names[1]: None}
 
     def add_dataset(self, chance):
         self.dataset = chance.choice([None, f"rows{self.seed}", f"rows{self.seed}"])
@@ -183,17 +168,15 @@ class Entrances(desk_case.DeskCase):
 
     def compare_variables(self, entrance, user, by_hand, seen):
         experiment = user.experiment
-        self.assertNotIn("made-up", json.dumps(seen) + user.said)
-        self.assertNotIn("UNRELATED_TO_ALL", seen)
-        for name in experiment.shell.keys() - {"UNRELATED_TO_ALL"}:
-            if name in experiment.private:
-                self.assertRegex(user.said, f"does not get your .*{name}")
-            elif name == experiment.changed and entrance.is_change:
+        self.assertNotIn("made-up", user.said)
+        for name in experiment.shell:
+            if name == experiment.changed and entrance.is_change:
                 self.assertRegex(user.said, f"keeps its earlier .*{name}")
+                self.assertEqual(seen[name], "1")
             else:
                 self.assertEqual(seen.get(name), by_hand[name], name)
-                if "schedule" in user.name and name != "PYTHONPATH":
-                    self.assertRegex(user.said, f"(?s)\nvariables .*{name}")
+        for part in "store", "blobs":
+            self.assertEqual(files_with(self.lab.home("desk") / part, b"made-up-"), [])
 
     def commands_that_start_work(self, *words):
         text = self.lab.run("desk", *words, "--help")

@@ -103,10 +103,6 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.sh("echo whole", "..", cwd="inner")
         self.assertEqual(self.fnode("logs", cwd="inner").stdout, "whole\n")
 
-    def test_the_variables_that_a_job_gets_are_named_when_they_are_new(self):
-        runs = [{"MKL_ONE": "1"}, {"MKL_ONE": "1"}, {"MKL_ONE": "1", "MKL_TWO": "2"}]
-        self.assertEqual(["gets your" in self.fnode("run", "true", **it).stderr for it in runs], [True, False, True])
-
     def test_a_given_import_path_leads_into_the_copy_only_if_the_job_gets_that_folder(self):
         self.write({"lib/own.py": "", "vendor/other.py": "", ".fnodeignore": "vendor\n"})
         lib, vendor = (str(self.project / name) for name in ("lib", "vendor"))

@@ -49,12 +49,6 @@ class Anywhere:
         (self.project / "runs/ft").rename(self.project / "runs/renamed")
         self.assertEqual(self.files_of_array()[0], [])
 
-    def test_a_path_that_becomes_relative_and_the_variables_of_settings_are_named(self):
-        self.write({"code.py": "# INIT_DIR, language", "config.json": '{"depth": "${DEPTH}",\n "width": 1}'})
-        done = self.sh("env", INIT_DIR=self.project / "init", DEPTH="3", WIDTH="2", LANGUAGE="fr")
-        self.assertIn("gets INIT_DIR=init in place of your absolute path", done.stderr)
-        self.assertEqual(re.findall("^(?:DEPTH|WIDTH|LANGUAGE)=.*", done.stdout, re.MULTILINE), ["DEPTH=3"])
-
     def test_an_array_keeps_a_save_that_was_made_by_hand_and_names_it(self):
         self.write({"code": ""})
         self.sh(SAVES, "--checkpoint=outputs")
@@ -148,36 +142,6 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.assertNotIn("in every trial", self.fnode(*start).stderr)
         self.assertIn("gives it 3 in every trial", self.fnode(*start, "--", "echo", "${args}", "--lr", "3").stderr)
 
-    def test_a_service_gets_the_variables_that_its_job_or_its_model_names(self):
-        self.write({"code.py": "# os.environ['THRESHOLD'], os.environ['DB_PASSWORD']"})
-        self.sh("true", "--name=trained", THRESHOLD="0.5")
-        self.fnode("model", "add", "with-code", ".")
-        shell = {"THRESHOLD": "0.9", "DB_PASSWORD": "made-up", "UNRELATED": "1"}
-        for name, verb, source in [
-            ("of-job", "start", "--job=trained"),
-            ("of-model", "start", "--model=with-code"),
-            ("updated", "update", "--job=trained"),
-        ]:
-            report = self.lab.shared / name
-            server = (
-                "--no-wait",
-                "--cpus=0.1",
-                "--",
-                "sh",
-                "-c",
-                f"env > {report}.part; mv {report}.part {report}; sleep 600",
-            )
-            if verb == "update":
-                self.fnode("service", "start", name, "--no-wait", "--cpus=0.1", "--", "sleep", "600")
-            said = self.fnode("service", verb, name, source, *server, **shell).stderr
-            self.addCleanup(self.lab.call, "desk", "service", "remove", name, "--yes")
-            self.assertIn("does not get your DB_PASSWORD", said)
-            self.assertEqual("the job had THRESHOLD=0.5" in said, "job" in source)
-            until(report.exists)
-            self.assertEqual(
-                [line for line in report.read_text().split() if line.split("=")[0] in shell], ["THRESHOLD=0.9"]
-            )
-
     def test_earlier_work_names_the_headers_that_have_changed(self):
         self.write({"job.sh": "#!/bin/sh\n#SBATCH --time=5 --output=out\ntrue\n"})
         self.fnode("submit", "--name=batch", "--sbatch", "job.sh")
@@ -195,13 +159,9 @@ class WithNode(Anywhere, desk_case.DeskCase):
             {"code.py": "# DROPOUT, WARMUP", "pipeline.yaml": '{"steps": {"only": {"command": "false", "cpus": 0.1}}}'}
         )
         self.fnode("pipeline", "run", "pipeline.yaml", "--name=again", "--wait", code=1, DROPOUT="0.9", WARMUP="5")
-        self.fnode(
-            "schedule", "add", "@yearly", "--name=steps", "--pipeline", "pipeline.yaml", DROPOUT="0.9", WARMUP="5"
+        self.assertIn(
+            "differs in DROPOUT, WARMUP", self.fnode("pipeline", "retry", "again", "--fresh", DROPOUT="0.5").stderr
         )
-        for change in ("pipeline", "retry", "again", "--fresh"), ("schedule", "edit", "steps", "."):
-            self.assertIn(
-                "gets a new value of DROPOUT, no longer gets WARMUP", self.fnode(*change, DROPOUT="0.5").stderr
-            )
 
     def test_a_rerun_without_new_files_names_a_variable_that_differs(self):
         self.write({"code.py": "# DROPOUT"})

@@ -91,12 +91,6 @@ class Anywhere:
         os.utime(self.project / "code", (1, 1))
         self.assertEqual(self.sh("git rev-parse HEAD; git status --short", "--git").stdout, commit)
 
-    def test_a_variable_that_the_code_reads_is_passed_or_named_and_a_credential_is_not_passed(self):
-        self.write({"train.py": "import os\nprint(os.getenv('SEED'), os.environ.get('API_KEY'))"})
-        done = self.fnode("run", "--", "python3", "train.py", SEED="3", API_KEY="x", UNRELATED="1")
-        self.assertEqual(done.stdout, "3 None\n")
-        self.assertEqual([name in done.stderr for name in ("SEED", "API_KEY", "UNRELATED")], [True, True, False])
-
     def test_a_fetched_folder_is_not_sent(self):
         self.write({"code": ""})
         self.sh("touch model")

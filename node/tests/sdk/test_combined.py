@@ -250,32 +250,13 @@ class Rights(Case):
         self.assertIn("closed", self.lab.refused("a", *words, **bob))
         self.assertIn("closed", self.lab.refused("a", "job", "rerun", reader, **bob))
 
-    def test_everybody_gets_their_own_secret_on_every_node(self):
+    def test_all_kinds_of_work_get_the_secret_of_their_user(self):
         lab = self.lab
         lab.start("b")
         lab.meet()
-        ada, bob, plain = self.token("ada", "--secrets"), self.token("bob", "--secrets"), self.token("ada")
-        show = ("submit", "--no-bundle", "--project", "p", "--follow", "--secret", "KEY", "--", "printenv", "KEY")
-        lab.run("a", "secret", "set", "KEY", input="of the node")
-        lab.run("b", "secret", "set", "KEY", input="old", **ada)
-        until(lambda: lab.json("a", "secret", "list", **ada)["names"] == ["KEY@ada"])
-        lab.run("a", "secret", "set", "KEY", input="of ada", **ada)
-        self.assertIn('bob has no secret "KEY"', lab.refused("a", *show, **bob))
-        self.assertEqual(lab.run("a", show[0], "--node", "b", "--name", "hers", *show[1:], **ada), "of ada\n")
-        hers = lab.json("a", "job", "show", "hers")["id"]
-        self.assertIn(
-            "of ada",
-            lab.run("a", "submit", "--cpus=0.1", *show[1:-2], lab.program, "submit", "--cpus=0.1", *show[1:], **ada),
-        )
-        owner = self.token(lab.json("a", "whoami")["user"]["name"], "--secrets")
-        self.assertEqual(lab.run("a", *show, **owner), "of the node\n")
-        self.assertEqual([lab.json("a", "secret", "list", **it)["names"] for it in (bob, {})], [[], ["KEY"]])
-        for other in bob, plain, {}:
-            for words in ("job", "rerun", hers), ("secret", "remove", "KEY@ada"), (*show[:6], "KEY@ada", *show[7:]):
-                self.assertIn("--secrets", lab.refused("a", *words, **other))
-        self.assertIn("--secrets", lab.refused("a", *show, **plain))
-        self.assertIn("cannot create", lab.refused("a", "token", "create", "more", "--secrets", **plain))
-
+        ada = self.token("ada")
+        lab.run("a", "secret", "set", "KEY", input="of the owner")
+        lab.run("b", "secret", "set", "KEY", input="of ada", **ada)
         self.ada.run(
             "service", "start", "web", "--no-wait", "--no-bundle", "--secret", "KEY", "--", "echo", "$PORT", **ada
         )
@@ -284,27 +265,16 @@ class Rights(Case):
             "sweep", "start", "sweep.yaml", "--name", "search", "--gpus", "9", "--secret", "KEY", cwd="p", **ada
         )
         for job in "web@1", "workspace desk", "search":
-            until(lambda job=job: self.ada.call("--json", "job", "show", job).stdout.count("KEY@ada"), job)
+            until(lambda job=job: self.ada.call("--json", "job", "show", job).stdout.count('"KEY"'), job)
         self.ada.run("service", "stop", "web")
-        file = self.pipeline({"show": shell("printenv KEY", secrets="KEY")})
+        file = self.pipeline({"show": shell("printenv KEY | tr a-z A-Z", secrets="KEY")})
         self.ada.run("schedule", "add", "@yearly", "--name", "flow", "--pipeline", file, **ada)
         self.ada.run("schedule", "run", "flow", **ada)
-        self.assertEqual(self.log("show"), "of ada\n")
+        self.assertEqual(self.log("show"), "OF ADA\n")
         lab.run("b", "secret", "remove", "KEY", **ada)
         until(lambda: not lab.json("a", "secret", "list", **ada)["names"])
         self.ada.run("schedule", "run", "flow", **ada)
         self.assertIn("was removed", self.ended()["show"]["reason"])
-
-    def test_a_rerun_can_have_the_secret_of_its_user_and_secrets_go_with_their_user(self):
-        lab, ada, bob = self.lab, self.token("ada", "--secrets"), self.token("bob", "--secrets")
-        lab.run("a", "secret", "set", "KEY", input="of ada", **ada)
-        lab.run("a", "secret", "set", "KEY", input="of bob", **bob)
-        hers = lab.json(
-            "a", "submit", "--no-bundle", "--project", "p", "--secret", "KEY", "--", "printenv", "KEY", **ada
-        )["id"]
-        self.assertEqual(lab.run("a", "job", "rerun", hers, "--follow", "--secret", "KEY", **bob), "of bob\n")
-        lab.run("a", "user", "remove", "ada")
-        self.assertEqual(lab.json("a", "secret", "list", **self.token("ada", "--secrets"))["names"], [])
 
     def test_a_backup_has_personal_secrets(self):
         lab, ada = self.lab, self.token("ada", "--secrets")
@@ -313,5 +283,6 @@ class Rights(Case):
         lab.kill("a")
         lab.run("b", "restore", lab.shared / "backup")
         lab.start("b")
-        show = ("submit", "--no-bundle", "--project", "p", "--follow", "--secret", "KEY", "--", "printenv", "KEY")
-        self.assertEqual(lab.run("b", *show, **self.token("ada", "--secrets", node="b")), "of ada\n")
+        show = ("submit", "--no-bundle", "--project", "p", "--follow", "--secret", "KEY", "--", "sh", "-c")
+        script = "printenv KEY | tr a-z A-Z"
+        self.assertEqual(lab.run("b", *show, script, **self.token("ada", node="b")), "OF ADA\n")

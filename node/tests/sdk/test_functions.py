@@ -55,21 +55,24 @@ class Functions(function_cases.Programs):
             print(foundations.Executor(env={"GIVEN": "job"}).submit(look).result())
         """
         files = self.shared("runs"), self.write("local.txt", "here")
-        lines, output = self.run_text(script, *files, GIVEN="caller", MY_TOKEN="made-up-token")
-        self.assertEqual((lines, self.read(files[0])), (["(True, 'job', None, 'HERE')"], "ran"))
-        self.assertIn("secret='MY_TOKEN'", output)
+        lines, _ = self.run_text(script, *files, GIVEN="caller", MY_TOKEN="made-up-token")
+        self.assertEqual((lines, self.read(files[0])), (["(True, 'job', 'made-up-token', 'HERE')"], "ran"))
 
-    def test_a_secret_variable_that_stays_behind_is_named(self):
+    def test_a_call_has_the_variables_of_the_moment_of_its_submission(self):
         script = """
             import foundations, os
+            os.environ["MODE"] = "set-up"
+            os.environ["FLAGS"] += " more"
             if __name__ == "__main__":
-                os.environ.update(DB_PASS="made-up", BASE="db://a:made-up@b", KEYPOINTS="17", USE_AUTH="1")
-                look = lambda: [os.getenv(it) for it in ("DB_PASS", "BASE", "KEYPOINTS", "USE_AUTH")]
-                print(foundations.Executor().submit(look).result())
+                look = lambda: [os.getenv(it) for it in ("MODE", "FLAGS", "DB_" + "PASS", "LATE")]
+                os.environ.update(MODE="main", **{"DB_" + "PASS": "made-up"})
+                pool = foundations.Executor()
+                print(pool.submit(look).result())
+                os.environ.update(MODE="late", LATE="1")
+                print(pool.submit(look).result())
         """
-        lines, output = self.run_text(script)
-        self.assertEqual(lines, ["[None, None, '17', '1']"])
-        self.assertRegex(output, "secret='BASE'.*\n.*secret='DB_PASS'")
+        expected = ["['main', 'one more', 'made-up', None]", "['late', 'one more', 'made-up', '1']"]
+        self.assertEqual(self.run_text(script, FLAGS="one")[0], expected)
 
     def test_each_call_gets_a_large_global_as_it_is_then(self):
         script = """

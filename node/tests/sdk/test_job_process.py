@@ -302,10 +302,8 @@ class JobProcess(cases.Nodes):
     def test_a_name_alone_passes_the_value_of_the_submitter(self):
         self.start()
         self.assertEqual(self.output("echo $SEED", "--env", "SEED", SEED="a=b"), "a=b")
-        done = self.outcome("submit", "--env", "HF_TOKEN", "--", "true", HF_TOKEN="made-up")
-        self.assertRegex(done.stderr, "warning: .* --secret HF_TOKEN")
-        for command in ("submit", "sweep start", "service start", "workspace start", "schedule add"):
-            done = self.outcome(*command.split(), "--env", "NOT_SET")
+        for command in ("submit", "service start web", "schedule add @yearly"):
+            done = self.outcome(*command.split(), "--no-bundle", "--env", "NOT_SET", "--", "true")
             self.assertEqual(done.returncode, 2)
             self.assertIn("no such variable is set here", done.stderr, command)
 

@@ -161,17 +161,14 @@ class Lab(cases.Nodes):
 @pytest.mark.thorough
 class Commands(Lab):
     @pytest.mark.gate
-    def test_a_token_with_the_right_sets_and_uses_secrets(self):
-        self.log_in()
-        self.assertIn("--secrets", self.laptop("secret", "set", "KEY", stdin="x", code=1).stderr)
-        self.token = self.lab.json("one", "token", "create", "more", "--user", "ada", "--secrets")["token"]
+    def test_a_laptop_sets_and_uses_secrets(self):
         self.log_in()
         self.laptop("secret", "set", "KEY", stdin="sésame\r\n")
-        self.assertEqual(self.json("secret", "list")["names"], ["KEY@ada"])
-        words = ("submit", "--no-bundle", "--follow", "--secret", "KEY", "--", "printenv", "KEY")
-        self.assertEqual(self.laptop(*words).stdout, "sésame\n")
+        self.assertEqual(self.json("secret", "list")["names"], ["KEY"])
+        words = ("submit", "--no-bundle", "--follow", "--secret", "KEY", "--", "sh", "-c", "printenv KEY | tr s S")
+        self.assertEqual(self.laptop(*words).stdout, "SéSame\n")
         self.laptop("secret", "remove", "KEY")
-        self.assertIn("ada has no secret", self.laptop(*words, code=1).stderr)
+        self.assertIn("neither ada nor project", self.laptop(*words, code=1).stderr)
 
     @pytest.mark.gate
     def test_a_project_of_windows_is_submitted_followed_and_fetched(self):
@@ -365,7 +362,7 @@ class Commands(Lab):
 
     def test_the_node_reads_none_of_its_own_files_for_a_laptop(self):
         client, secret = _client.Client(self.transport()), self.write("secret.json", '{"word": "zebra"}')
-        for arguments in ["--params", secret], ["--env", "PATH"]:
+        for arguments in ["--params", secret], ["--build-env", "PATH"]:
             request = {"name": "plan", "path": "job/p", "input": json.dumps({"arguments": [*arguments, "--", "true"]})}
             self.assertIn('"error"', client.request("POST", "/laptop/plans", request)["output"])
         for wrong in {"path": secret}, {"path": "../../api.json"}, {"files": {"../x": ""}}, {"name": "submit"}:
