@@ -49,6 +49,8 @@ INSTALLATION = (PACKAGING, "README.md docs/start/install.md docs/start/tutorial.
 # What the Python tests in a folder or a module read outside of their folder.
 ALSO_READ = {
     "node/sdk/tests/test_cache_records.py": ["node/crates/daemon/tests/"],
+    "node/sdk/tests/test_credentials.py": ["proto/fixtures/credentials.txt"],
+    "node/tests/run/test_shell.py": ["docs/reference/variables.md"],
     "node/sdk/tests/test_ml_lab_names.py": ["docs/reference/ml-lab.md"],
     "node/sdk/tests/test_package.py": ["Cargo.toml"],
     "node/tests/containers/": [SDK_HELPERS],

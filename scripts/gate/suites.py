@@ -551,7 +551,9 @@ def dependency_checks() -> Iterator[Step]:
 def release_tests() -> Iterator[Step]:
     yield suite("releases, data", "releases", "test_data", only="test_everything", tier=DEFAULT)
     yield suite("releases, names", "releases", "test_names test_python_aliases", tier=DEFAULT)
-    yield suite("releases, new work on their data", "releases", "test_data", only="not test_everything")
+    yield suite(
+        "releases, new work on their data", "releases", "test_data test_ignored_files", only="not test_everything"
+    )
     newest = ["newest release"]
     yield suite("releases, beside the newest one", "releases", "test_mixed::NewestRelease", newest, tier=THOROUGH)
     more: dict[str, Any] = {"needs": ["earlier releases"], "tier": PACKAGING}

@@ -37,9 +37,9 @@ PUBLIC = """
 def modules():
     found = [foundations]
     for info in pkgutil.walk_packages(foundations.__path__, "foundations."):
-        # These are imported only for models of torch, for joblib and for Hydra.
+        # These are imported only for models of torch, for joblib, for Hydra and for TensorBoard.
         optional = ("_serving.pretrained", "_serving.torch_models", ".joblib_backend", ".hydra_launcher")
-        if not info.name.endswith(("__main__", ".transformers_serve", *optional)):
+        if not info.name.endswith(("__main__", ".transformers_serve", ".serve_logs", *optional)):
             found.append(importlib.import_module(info.name))
     return found
 

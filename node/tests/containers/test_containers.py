@@ -29,7 +29,18 @@ class RootPodman(Scenarios, unittest.TestCase):
             self.call("podman", "tag", "localhost/tiny:1", "train:1")
 
         def version(user, project, image="train:1"):
-            words = ["submit", "--project", project, "--no-bundle", "--image", image, "--wait", "--", "cat", "/www/version"]
+            words = [
+                "submit",
+                "--project",
+                project,
+                "--no-bundle",
+                "--image",
+                image,
+                "--wait",
+                "--",
+                "cat",
+                "/www/version",
+            ]
             return self.fnode("logs", self.json(*words, FNODE_USER=user)["id"]).strip()
 
         build("1.tar")

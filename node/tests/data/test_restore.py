@@ -94,7 +94,11 @@ class Restore(DataCase):
         ):
             for reference in references:
                 self.assertEqual({it.name: it.read_text() for it in self.take(flag, reference).iterdir()}, {path: text})
-        for wrong, expected in (("other", "project/net, default/my net"), ("net@v2", "net@v1"), ("my net@3", "version=3")):
+        for wrong, expected in (
+            ("other", "project/net, default/my net"),
+            ("net@v2", "net@v1"),
+            ("my net@3", "version=3"),
+        ):
             self.assertIn(expected, self.refused("restore", self.place, "--model", wrong, "--to", "new"))
 
     def test_all_that_is_intact_comes_back_and_the_rest_is_listed(self):
@@ -118,7 +122,8 @@ class Restore(DataCase):
         for options in (["--check"], []):
             found = self.incomplete("restore", self.place, "--skip-missing", *options, node="new")
             self.assertEqual(
-                (found["affected"], len(found["damaged"])), (["dataset project/rows@v1: rows.txt", *of_job, "secret TOKEN"], 3)
+                (found["affected"], len(found["damaged"])),
+                (["dataset project/rows@v1: rows.txt", *of_job, "secret TOKEN"], 3),
             )
         self.lab.start("new", join=False)
         self.lab.run("new", "model", "get", "net", "--to", self.lab.base / "net")

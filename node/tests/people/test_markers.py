@@ -122,7 +122,9 @@ class Markers(unittest.TestCase):
         *_, url, _, fingerprint = self.logins["ada"]
         away = {"FNODE_HOME": None, "FNODE_BIN": None, "FNODE_USER": None}
         login = {"FNODE_URL": url, "FNODE_FINGERPRINT": fingerprint, "FNODE_TOKEN": self.tokens["ada"]}
-        self.python("-m", "foundations._laptop", "submit", "--git", *SECRET, "--", "python3", "probe.py", **away, **login)
+        self.python(
+            "-m", "foundations._laptop", "submit", "--git", *SECRET, "--", "python3", "probe.py", **away, **login
+        )
 
     def enter(self):
         """Starts the work of every entrance."""

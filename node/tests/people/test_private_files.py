@@ -43,7 +43,9 @@ class PrivateFiles(unittest.TestCase):
             self.assertEqual((self.ada.home / job / ".env").stat().st_mode & 0o777, int(of_file, 8))
 
     def test_a_workspace_keeps_the_modes_through_its_saves(self):
-        self.ada.run("workspace", "start", "notes", "vision", "--tool", "web=exec python3 -m http.server -b 127.0.0.1 $PORT")
+        self.ada.run(
+            "workspace", "start", "notes", "vision", "--tool", "web=exec python3 -m http.server -b 127.0.0.1 $PORT"
+        )
         self.ada.run("workspace", "stop", "notes")
         self.ada.run("workspace", "get", "notes", "--to", "saved")
         self.assertEqual((self.ada.home / "saved/.env").stat().st_mode & 0o777, 0o600)

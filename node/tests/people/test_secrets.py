@@ -81,7 +81,9 @@ class Secrets(unittest.TestCase):
         dora["variables"]["DB_URL"] = "db://dora:third-half@host"
         words = "submit", "--no-bundle", "--node=b", "--secret=KEY", "--", sys.executable, "-c", script
         job = lab.json("a", *words, **dora)["id"]
-        until(lambda: "split" in lab.call("a", "logs", job).stdout and lab.json("a", "job", "show", job).get("checkpoint"))
+        until(
+            lambda: "split" in lab.call("a", "logs", job).stdout and lab.json("a", "job", "show", job).get("checkpoint")
+        )
         expected = f"whole {'*' * 22} db://dora:{'*' * 10}@host\nsplit "
         self.assertEqual(lab.run("a", "logs", job), expected)
         lab.run("a", "secret", "set", "KEY", input="a new value", **dora)

@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import tarfile
 import urllib.error
 import urllib.request
 
@@ -27,6 +28,12 @@ WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 def current_program():
     return lab.build("dev")
+
+
+def unpack(path, directory):
+    with tarfile.open(path) as archive:
+        archive.extraction_filter = lambda member, _: member
+        archive.extractall(directory)
 
 
 class Nodes(lab.Lab):

@@ -3,7 +3,6 @@
 import json
 import lzma
 import re
-import tarfile
 import unittest
 from urllib.parse import quote
 
@@ -20,6 +19,7 @@ from node.tests.releases.nodes import (
     Nodes,
     current_program,
     lab,
+    unpack,
     until,
 )
 
@@ -55,12 +55,6 @@ def without_deleted(answer):
     if answer.get("name") == "project" and "submissions" in answer:
         answer.update({key: answer[key] - 1 for key in ("submissions", "jobs", "completed")})
     return answer
-
-
-def unpack(path, directory):
-    with tarfile.open(path) as archive:
-        archive.extraction_filter = lambda member, _: member
-        archive.extractall(directory)
 
 
 class DataOfRelease:

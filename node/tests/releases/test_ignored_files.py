@@ -3,7 +3,7 @@
 import unittest
 from pathlib import Path
 
-IMPORTS
+from node.tests.releases.nodes import Nodes, current_program, unpack
 
 RELEASE = Path(__file__).parent / "1348ae1"
 

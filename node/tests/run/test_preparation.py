@@ -5,7 +5,6 @@ import re
 import shutil
 
 from node.tests.run import desk_case
-from node.tests.run.desk_case import until
 
 SAVES = "mkdir -p outputs/final; echo 1 > outputs/final/weights; echo 2 > prepared"
 

@@ -129,9 +129,7 @@ class Inputs(NodesCase):
             self.write(path, "x")
         os.truncate(self.project / "wandb/run/big", 101 << 20)
         self.write(".gitignore", ".env\nwandb/\n*.json\n")
-        (large,) = [
-            line for line in self.fnode("submit", "--", "true").stderr.splitlines() if "warning" in line
-        ]
+        (large,) = [line for line in self.fnode("submit", "--", "true").stderr.splitlines() if "warning" in line]
         self.assertRegex(large, r"git ignores wandb \(101")
         self.write(".fnodeignore", ".env\nwandb/\n")
         self.assertNotIn("warning", self.fnode("submit", "--", "true").stderr)

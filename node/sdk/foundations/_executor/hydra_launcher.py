@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import posixpath
+import re
 from concurrent.futures import as_completed
 from pathlib import Path
 from typing import Any, Dict, Iterator, List, Sequence, cast

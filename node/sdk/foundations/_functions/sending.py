@@ -10,6 +10,7 @@ import marshal
 import os
 import pathlib
 import pickle
+import re
 import sys
 import threading
 import types
@@ -479,3 +480,33 @@ def _is_setting(value: Any) -> bool:
         is_plain = type(value) in (dict, list, tuple, set, *_ATOMS, bool) and sys.getsizeof(value) <= _SETTING_MAX
         return is_plain and len(marshal.dumps(value)) <= _SETTING_MAX
     return False
+
+
+@functools.lru_cache(maxsize=1)
+def _own_path(project: Project, entries: Tuple[str, ...]) -> List[str]:
+    """The entries of `sys.path` that a job has in its directory."""
+    own = [os.path.realpath(it) for it in entries if packages.of_file(os.path.join(it, "module.py"), "") is None]
+    return [path for path in map(project.relative, own) if path is not None]
+
+
+@functools.lru_cache(maxsize=1 << 14)
+def _names_in(code: types.CodeType) -> Tuple[Set[str], List[str], List[str], List[str]]:
+    """All names and words in the code, the globals that it reads and assigns, and the modules that it may import."""
+    names: Set[str] = set()
+    reads, writes, imports = [], [], []
+    for inner in pickler.codes(code):
+        texts = [it for it in inner.co_consts if isinstance(it, str)]
+        names.update(inner.co_names, filter(str.isidentifier, texts))
+        if "query" in inner.co_names:
+            reads += re.findall(r"@(\w+)", " ".join(texts))
+        if "import_module" in inner.co_names:
+            imports += texts
+        steps = [step for step in dis.get_instructions(inner) if step.opname != "EXTENDED_ARG"]
+        for at, step in enumerate(steps):
+            if step.opname in ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"):
+                reads.append(step.argval)
+            elif step.opname == "STORE_GLOBAL":
+                writes.append(step.argval)
+            elif step.opname == "IMPORT_NAME":
+                imports.append("." * steps[at - 2].argval + step.argval)
+    return names, reads, writes, imports

@@ -37,7 +37,8 @@ scenario('lineage leads from a dataset to a model, whose aliases can be changed'
   await press('Remove @champion');
   await texts('.choices .tag', []);
   await press('Undo');
-  await becomes(async () => (await node.call('GET', '/models/bird-calls%2Fbird-calls')).asset.aliases, { champion: 'v1' });
+  const route = '/models/bird-calls%2Fbird-calls';
+  await becomes(async () => (await node.call('GET', route)).asset.aliases, { champion: 'v1' });
 });
 
 scenario('a model is deployed, tried, given a canary, rolled back and stopped', async () => {

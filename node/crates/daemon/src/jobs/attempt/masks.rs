@@ -166,7 +166,7 @@ mod tests {
 
     fn attempt_with(log: &[u8]) -> (tempfile::TempDir, Home, AttemptId) {
         let dir = tempfile::tempdir().unwrap();
-        let (home, attempt) = (Home::new(dir.path().to_owned()), fixtures::samples::attempt());
+        let (home, attempt) = (Home::new(dir.path()), fixtures::samples::attempt());
         std::fs::create_dir_all(log_path(&home, attempt).parent().unwrap()).unwrap();
         std::fs::write(log_path(&home, attempt), log).unwrap();
         store(&home, attempt, &Masks::new([SECRET]), false).unwrap();
