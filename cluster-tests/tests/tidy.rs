@@ -12,7 +12,7 @@ const FILES_PER_TYPE_NAME_MAX: usize = 2;
 const LAYERS: [&str; 7] = ["blobs", "exec", "metrics", "net", "objects", "store", "tracer"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 14] = [
+const FEATURES: [&str; 15] = [
     "archive",
     "backup",
     "cache",
@@ -23,6 +23,7 @@ const FEATURES: [&str; 14] = [
     "journals",
     "keeper",
     "private",
+    "private_files",
     "replication",
     "sweeps",
     "versions",
@@ -59,6 +60,9 @@ const ABOVE_FEATURES: &[&str] =
 
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
+    ("archive", "private_files", "an archive does not get their contents"),
+    ("jobs", "private_files", "the job of a colleague does not get them"),
+    ("private_files", "replication", "their lists may be on other nodes"),
     ("archive", "replication", "files that are uploaded or restored may be on other nodes"),
     ("backup", "archive", "a job that is copied out of a backup gets the same job.json"),
     ("backup", "cluster", "a restored node founds a new cluster"),

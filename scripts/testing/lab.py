@@ -133,7 +133,8 @@ def faketime() -> dict[str, str]:
     pattern = "faketime/libfaketimeMT.so.1"
     for library in (*Path("/usr").glob(f"lib*/{pattern}"), *Path("/usr/lib").glob(f"*/{pattern}")):
         timers = {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
-        return {"LD_PRELOAD": str(library), "NO_FAKE_STAT": "1", **timers}
+        withheld = {"FOUNDATIONS_WITHHOLD": "FAKETIME* NO_FAKE_STAT"}
+        return {"LD_PRELOAD": str(library), "NO_FAKE_STAT": "1", **timers, **withheld}
     raise unittest.SkipTest("it needs faketime")
 
 

@@ -66,6 +66,8 @@ def storing(name: str, source: str, directory: str | None) -> Iterator[None]:
     """Lets the node check that the requests in this block may store the work of `directory` in a project."""
     repository = None if source == "job" or directory is None else Repository.around(directory)
     marks = [] if repository is None else repository.marks()
+    if repository is not None and source not in ("option", "file"):
+        marks += repository.outer_marks()
     printable = [mark for mark in marks if mark.isprintable()]
     before = _destination.set({"destination": name, "source": source, "repository": "\n".join(printable)})
     try:

@@ -47,14 +47,22 @@ def top_of_repository(directory: str) -> str | None:
     return place
 
 
+def _has_same_owner(one: str, other: str) -> bool:
+    return os.path.exists(one) and os.stat(one).st_uid == os.stat(other).st_uid
+
+
 def find(directory: str) -> str | None:
-    """The file in `directory`, or else the nearest one above it in the same repository."""
+    """The file in `directory`, or else the nearest one above it.
+
+    The search ends at the top of the repository, and outside of git before a directory of another account.
+    """
     place = os.path.realpath(directory)
-    top = top_of_repository(place) or place
+    top = top_of_repository(place)
     while not os.path.isfile(os.path.join(place, FILE_NAME)):
-        if place == top:
+        parent = os.path.dirname(place)
+        if place in (top, parent) or (top is None and not _has_same_owner(place, parent)):
             return None
-        place = os.path.dirname(place)
+        place = parent
     return os.path.join(place, FILE_NAME)
 
 

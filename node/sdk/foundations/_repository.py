@@ -35,6 +35,13 @@ class Repository:
         commits = ["commit:" + commit for commit in self._first_commits()[:_MARKS_MAX]]
         return [_address_mark(address) for address in addresses] + commits
 
+    def outer_marks(self) -> list[str]:
+        """If it is a submodule: the marks of the repositories around it."""
+        outer = self.around(os.path.dirname(self._top))
+        if outer is None or not self._git.startswith(os.path.join(outer._git, "modules", "")):
+            return []
+        return outer.marks() + outer.outer_marks()
+
     def _place(self) -> str:
         if not os.path.isfile(os.path.join(_own_directory(self._top), "commondir")):
             return self._top

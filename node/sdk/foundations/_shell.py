@@ -33,6 +33,7 @@ def add_to(client: Client, request: dict[str, Any], directory: str, files: Colle
     named |= (for_build & os.environ.keys()) - request["env"].keys()
     variables = {name: os.environ[name] for name in named} if choice.get("has_no_others") else dict(os.environ)
     body = _request(variables, named, directory)
+    body["user"] = request.get("user", "")
     if not files:
         body["directories"] = []
     body["unsent"] = [path for root in body["directories"] for path in _left_behind(body["variables"], root, files)]
@@ -67,7 +68,7 @@ def _request(variables: Mapping[str, str], named: Collection[str], directory: st
             continue
         if re.search("[\ud800-\udfff]", name + value):
             remedy = "unset it, or list it under withhold in fnode.toml"
-            raise ConfigurationError(f"the variable {name!a} is not UTF-8, so no job can get it; {remedy}")
+            raise ConfigurationError(f"the variable {ascii(name)[1:-1]} is not UTF-8, so no job can get it; {remedy}")
         sent[name] = _with_slashes(value, roots)
     # Every job has this package, in the version of its node.
     path = [part for part in sent.pop("PYTHONPATH", "").split(os.pathsep) if not _has_this_package(part)]

@@ -68,7 +68,7 @@ class Workplace:
         for path, text in {"main.sh": script, **(files or {})}.items():
             self.person.write(f"{directory}/{path}", text)
         words = ["run", f"--node={self.name}", "--secret=WANDB_API_KEY", *options, "--", "sh", "main.sh"]
-        done = self.person.call(*words, cwd=directory, variables={"OMP_NUM_THREADS": len(self.name)})
+        done = self.person.call(*words, cwd=directory, variables={"HF_TOKEN": f"hf_{self.name}0123"})
         assert done.returncode == 0, done.stdout + done.stderr
         done.is_hit = "fnode: reuses " in done.stderr
         return done

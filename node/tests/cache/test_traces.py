@@ -54,7 +54,9 @@ class Files(TracedCase):
         for name in ("README.md", "plot.py", "nohup.out"):
             (used / name).write_text("FNODE_USER")
         self.assertEqual(self.forecast(used, *train, **shell), "reuse")
-        self.assertIn("reuses ada's job fit, which saves", self.hits(used, *train, WANDB_ENTITY="bob", **shell).stderr)
+        self.assertIn(
+            "reuses ada's job fit, which saves", self.hits(used, *train, WANDB_API_KEY="of-bob", **shell).stderr
+        )
         edited = self.project({"lib/model.py": "NAME = 'b'"}, used)
         self.misses("lib/model.py differs from ada's job fit\n", edited, *train, **shell)
         self.hits(clean, *train, **shell)

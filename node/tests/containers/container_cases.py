@@ -272,7 +272,7 @@ class Scenarios:
         # The engine copies the two outputs separately, so their order is not certain.
         self.assertIn("errors\n", log)
         log = log.replace("errors\n", "")
-        self.assertIn("yes first\nsecond tcp://nowhere\n11 2\n", log)
+        self.assertIn("yes *****\n****** tcp://nowhere\n11 2\n", log)
         self.assertIn("closed\n", log)
         self.assertEqual("0" in log.splitlines(), self.uid != 0, log)
         self.assertEqual(shown["attempts"][-1]["ending"]["exit_code"], 125, shown)

@@ -1,5 +1,6 @@
 """Parts of a backup come back without a node, and what is lacking has a name."""
 
+import getpass
 import http.client
 import json
 import os
@@ -123,7 +124,7 @@ class Restore(DataCase):
             found = self.incomplete("restore", self.place, "--skip-missing", *options, node="new")
             self.assertEqual(
                 (found["affected"], len(found["damaged"])),
-                (["dataset project/rows@v1: rows.txt", *of_job, "secret TOKEN"], 3),
+                (["dataset project/rows@v1: rows.txt", *of_job, f"secret TOKEN@{getpass.getuser()}"], 3),
             )
         self.lab.start("new", join=False)
         self.lab.run("new", "model", "get", "net", "--to", self.lab.base / "net")
@@ -157,7 +158,7 @@ class Restore(DataCase):
         self.lab.meet()
         self.lab.run("b", "node", "drain", "b")
         job = self.lab.json("a", "submit", "--no-bundle", "--node", "b", "--", "true")["id"]
-        self.ok("backup", self.place)
+        self.ok("backup", self.place, "--secrets")
         self.lab.stop("b")
         self.lab.run("new", "restore", self.place)
         self.lab.start("new", join=False)

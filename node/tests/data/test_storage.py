@@ -140,7 +140,7 @@ class Copies(StorageCase):
         job = self.train(2_000_001, "b")
         self.assertIn("no other node has room", self.refused("node", "remove", "b", "--yes"))
         self.assertIn(job, self.ok("node", "remove", "b", "--yes", "--force"))
-        self.assertEqual(self.risks(), ["no_copy"])
+        until(lambda: self.risks() == ["no_copy"], "the variables of the job have a second copy again")
         self.assertEqual(self.fnode("backup", self.lab.shared / "place").returncode, 3)
         self.assertIn("--yes", self.refused("storage", "accept-loss"))
         self.ok("storage", "accept-loss", "--yes")

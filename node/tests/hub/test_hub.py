@@ -166,7 +166,9 @@ class Rights(HubCase):
             self.push(access=access)
             self.assertEqual(load(self.bob, self.repository), loaded)
             self.assertEqual(sum(self.hub.sent), self.size)
-        self.assertEqual(self.lab.execute(["grep", "-rlF", TOKEN, str(self.lab.base)]).stdout, "")
+        self.assertEqual(
+            self.lab.execute(["grep", "-rlF", "--exclude-dir=secrets", TOKEN, str(self.lab.base)]).stdout, ""
+        )
 
     def test_a_user_gets_a_new_commit_although_the_name_belongs_to_another(self):
         self.ada.run("model", "add", self.address)

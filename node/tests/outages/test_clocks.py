@@ -30,8 +30,8 @@ class Clocks(OutageCase):
         ada = self.lab.colleague("ada", "a")
         for version in "12":
             ada.write("model.txt", version)
-            ada.run("model", "add", "m", "model.txt")
-        self.lab.run("a", "model", "alias", "m@v1", "champion")
+            ada.run("model", "add", "default/m", "model.txt")
+        self.lab.run("a", "model", "alias", "default/m@v1", "champion")
         self.lab.run("a", "user", "add", "bob")
         self.lab.run("a", "project", "member", "add", "vision", "bob", "--level", "read")
         token = self.lab.json("a", "token", "create", "laptop", "--user", "bob")["token"]
@@ -44,8 +44,8 @@ class Clocks(OutageCase):
         self.lab.refused(node, "whoami", variables={"FNODE_TOKEN": token})
         self.lab.run(node, "project", "member", "remove", "vision", "bob")
         self.assertNotIn("bob", self.lab.run(node, "project", "member", "list", "vision"))
-        self.lab.run(node, "model", "alias", "m@v2", "champion")
-        self.assertEqual(self.lab.json(node, "model", "show", "m@champion")["version"]["label"], "v2")
+        self.lab.run(node, "model", "alias", "default/m@v2", "champion")
+        self.assertEqual(self.lab.json(node, "model", "show", "default/m@champion")["version"]["label"], "v2")
 
     def test_changes_take_effect_after_a_restart(self):
         self.start_with_wrong_b("+3h")

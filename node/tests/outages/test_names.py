@@ -14,7 +14,7 @@ class Names(OutageCase):
             until(lambda: all(self.lab.alive(node) == [node] for node in "ab"))
             for node, user in users.items():
                 user.write("rows", f"rows of {node}\n")
-                user.run("dataset", "add", "data", "rows")
+                user.run("dataset", "add", "default/data", "rows")
                 user.run(
                     "schedule",
                     "add",
@@ -60,7 +60,7 @@ class Names(OutageCase):
         with self.unplugged("b"):
             until(lambda: all(self.lab.alive(node) == [node] for node in "ab"))
             ada.write("w", "other\n")
-            ada.run("model", "add", "net", "w")
+            ada.run("model", "add", "p/net", "w")
             (self.lab.shared / "add").touch()
             until((self.lab.shared / "added").exists)
         until(lambda: "during an outage" in self.lab.run("b", "model", "list"))
@@ -83,6 +83,6 @@ class Names(OutageCase):
             self.lab.run("a", "wait", "fit")
             (self.lab.shared / "go-b").touch()
             until((self.lab.shared / "added").exists)
-        until(lambda: "does not count" in self.lab.run("a", "model", "show", "net"))
-        self.lab.run("a", "model", "get", "net@best", "--to", self.lab.shared / "got")
+        until(lambda: "does not count" in self.lab.run("a", "model", "show", "p/net"))
+        self.lab.run("a", "model", "get", "p/net@best", "--to", self.lab.shared / "got")
         self.assertEqual((self.lab.shared / "got/w").read_text(), "a\n")

@@ -53,7 +53,7 @@ class Restarts(OutageCase):
         until(lambda: process not in self.lab.processes(node), "the end of the daemon")
 
     def versions(self):
-        return self.lab.json("a", "model", "show", "digits")["asset"]["versions"]
+        return self.lab.json("a", "model", "show", "p/digits")["asset"]["versions"]
 
     def jobs(self):
         return self.lab.json("a", "jobs", "--limit", "1000")["jobs"]
@@ -107,7 +107,7 @@ class Restarts(OutageCase):
             self.lab.restart("a")
             if losses[-1].endswith("/models/digits/versions"):
                 (other := self.lab.base / "other").write_text(f"added meanwhile, after {len(losses)} losses")
-                self.lab.run("a", "model", "add", "digits", other)
+                self.lab.run("a", "model", "add", "p/digits", other)
             lost.unlink()
         self.assert_completed([job])
         self.assertEqual({it.split()[0] for it in losses}, {"GET", "POST", "PUT", "DELETE"})

@@ -46,7 +46,11 @@ while "--stay" in sys.argv:
 """
 SECRET = ["--secret", "STORED"]
 SWEEP = "program: probe.py\nmethod: grid\nparameters:\n  rate: [1]\n"
-PIPELINE = "steps:\n  first: {command: python3 probe.py}\n  second: {command: python3 probe.py, inputs: [first]}\n"
+PIPELINE = """
+steps:
+  first: {command: python3 probe.py, secrets: [STORED]}
+  second: {command: python3 probe.py, secrets: [STORED], inputs: [first]}
+"""
 # The values that a parameter of a query gets, one at a time.
 QUERIES = {"whole": "1", "submitted": "1", "artifacts": "1", "changed": "1", "record": "1", "all": "1", "path": "vault"}
 
@@ -140,7 +144,7 @@ class Markers(unittest.TestCase):
             lambda: self.fnode("submit", "--name", "saving", "--checkpoint", "saves", *probe),
             lambda: self.fnode("submit", "--name", "running", *probe, "--stay"),
             lambda: self.fnode("sweep", "start", "sweep.yaml", "--name", "search", *SECRET),
-            lambda: self.fnode("pipeline", "run", "pipeline.yaml", "--name", "steps", *SECRET),
+            lambda: self.fnode("pipeline", "run", "pipeline.yaml", "--name", "steps"),
             lambda: self.fnode("service", "start", "answers", ".", *probe, "--serve"),
             lambda: self.fnode("workspace", "start", "notes", ".", *SECRET, "--cpus", "0.1", "--tool", tool),
             lambda: self.python("-c", submit, FOUNDATIONS_COMMAND_LINE="True"),

@@ -110,6 +110,39 @@ class PrivateFiles(unittest.TestCase):
         self.bob.write("vision/.env", "KEY=of-bob\n")
         self.assertIn("a private file differs", self.bob.run("job", "show", self.train(self.bob, "--cache"), "--json"))
 
+    def test_a_file_that_the_job_touches_or_a_hidden_one_that_it_edits_stays_private(self):
+        job = self.submit(self.ada, "--", "sh", "-c", "touch data/rows.csv; echo A=1 >>.env; echo 3 >data/new.csv")
+        self.assertEqual(self.listed(self.bob, job), [".gitignore", "data/new.csv", "train.sh"])
+        self.ada.run("job", "get", job, "--to", "got")
+        self.assertEqual((self.ada.home / "got/.env").read_text(), "KEY=of-ada\nA=1\n")
+        later = self.bob.run("submit", "--no-bundle", "--input", job, "--follow", "--", "find", "-L", ".", "-type", "f")
+        self.assertRegex(later, r"^\S*/data/new.csv\n$")
+
+    def test_work_that_a_job_submits_keeps_its_private_files(self):
+        self.ada.write("vision/src/.env", "KEY=of-ada\n")
+        self.ada.write("vision/src/main.sh", "")
+        self.submit(self.ada, "--cpus=0.1", "--", "sh", "-c", "$FNODE_BIN submit src --name child --wait -- true")
+        self.assertEqual(self.listed(self.bob, self.ada.json("job", "show", "child")["id"]), ["main.sh"])
+
+    def test_a_linked_file_is_as_private_as_at_its_own_place(self):
+        self.ada.write(".kaggle/kaggle.json", "a key").parent.chmod(0o700)
+        self.ada.write("other/.gitignore", "key\n")
+        for target in ".kaggle/kaggle.json", "other/key", "other/notes":
+            (self.project / target.partition("/")[2]).symlink_to("../" + target)
+            self.ada.write(target, "some text")
+        self.assertEqual(self.listed(self.bob, self.train(self.ada)), [".gitignore", "count", "notes", "train.sh"])
+
+    def test_the_hidden_files_of_a_home_are_private(self):
+        self.ada.write(".bashrc", "export KEY=of-ada")
+        job = self.ada.json("submit", "--wait", "--", "true")["id"]
+        self.assertEqual(self.listed(self.bob, job), ["vision/.gitignore", "vision/train.sh"])
+
+    def test_the_backup_of_a_replaced_file_is_not_sent(self):
+        self.ada.write("vision/.fnodeignore", ".env\n")
+        self.ada.run("run", "--", "sh", "-c", "echo KEY=example >.env", cwd="vision")
+        self.assertEqual(len(list(self.project.glob(".env.before-*"))), 1)
+        self.assertNotIn("before", self.ada.run("run", "ls", "-A", cwd="vision"))
+
     def test_bytes_that_are_public_elsewhere_stay_public(self):
         made = self.submit(self.ada, "--", "sh", "-c", "echo weights >model.pt")
         self.ada.write("vision/data/model.pt", "weights\n")

@@ -42,7 +42,9 @@ class Secrets(unittest.TestCase):
         self.assertEqual(lists, [["KEY", "team/KEY"], ["team/KEY"], []])
         for words in ("set", "team/KEY"), ("remove", "team/KEY"), ("remove", "KEY@ada"), ("set", "KEY@ada"):
             lab.refused("a", "secret", *words, input="of eve", **eve)
-        self.assertIn("belongs to ada", lab.refused("a", "submit", "--no-bundle", "--secret=KEY@ada", "true", **eve))
+        self.assertIn(
+            "belongs to ada", lab.refused("a", "submit", "--no-bundle", "--secret=KEY@ada", "--", "true", **eve)
+        )
 
         hers = lab.json("a", "submit", "--no-bundle", "--project=p", "--secret=KEY", "--wait", *SCRIPT, **ada)["id"]
         self.assertIn("neither bob", lab.refused("a", "job", "rerun", hers, **bob))

@@ -294,7 +294,7 @@ fn users_who_are_let_in_do_not_administer_the_node() {
         machine.refused(ADA, command, "only the owner of this node may do that; ask the owner, or root");
     }
     let with_secret = ["submit", "--no-bundle", "--project", "p", "--secret", "HF_TOKEN", "--", "true"];
-    machine.refused(ADA, &with_secret, "has a secret \"HF_TOKEN\"; set it first");
+    machine.refused(ADA, &with_secret, &format!("neither {} nor project p has a secret \"HF_TOKEN\"", ADA.0));
     machine.refused(EVE, &["status"], "this node is not open to your user; ask its owner to add you to users");
     let result = machine.run(ADA, &["shutdown"]);
     assert_eq!(result.code, Some(1), "{}{}", result.out, result.err);

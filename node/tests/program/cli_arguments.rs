@@ -70,7 +70,6 @@ fn invalid_values_are_reported_before_anything_is_sent() {
         ("--timeout", "-5m", "not a duration"),
         ("--array", "9-1", "\"9-1\" is not a list of indices"),
         ("--array", "0-9000000", "9000001 jobs are more than the 1000000"),
-        ("--env", "NOT_SET", "no such variable is set here; export it, or write KEY=VALUE"),
         ("--env", "1A=x", "\"1A\" cannot name a variable"),
         ("--env", "FNODE_NODE=x", "FNODE_NODE is set by the node"),
         ("--after", "0193:sometimes", "\"sometimes\" is not a trigger"),

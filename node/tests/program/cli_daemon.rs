@@ -473,7 +473,12 @@ fn unknown_and_ambiguous_ids_are_refused() {
     node.refused(&["node", "show", "zeta"], 1, "there is no node \"zeta\"; see fnode node list");
     node.refused(&["node", "label", "alpha", "--remove", "rack"], 1, "alpha has no label \"rack\"");
     node.refused(&["node", "remove", "alpha", "--yes"], 1, "a node cannot remove itself");
-    node.refused(&["secret", "remove", "TOKEN"], 1, "has no secret \"TOKEN\"; see fnode secret list");
+    node.refused(&["secret", "remove", "TOKEN"], 1, "tester has no secret \"TOKEN\"; see fnode secret list");
+    node.refused(
+        &["submit", "--no-bundle", "--env=NOT_SET", "--", "true"],
+        2,
+        "--env NOT_SET: no such variable is set",
+    );
 }
 
 #[test]
@@ -486,8 +491,12 @@ fn secrets_reach_jobs_and_nothing_else() {
         node.run(&["submit", "--no-bundle", "--secret", "TOKEN", "--follow", "--", "sh", "-c", "echo ${#TOKEN}"]);
     assert_eq!(result.out, "3\n", "{}", result.err);
     let id = node.json(&["jobs"])["jobs"][0]["id"].as_str().unwrap().to_owned();
-    let missing = ["submit", "--no-bundle", "--secret", "OTHER", "--", "true"];
-    node.refused(&missing, 1, "has a secret \"OTHER\"; set it first with: fnode secret set OTHER");
+    let missing = ["submit", "--no-bundle", "--project=p", "--secret", "OTHER", "--", "true"];
+    node.refused(
+        &missing,
+        1,
+        "neither tester nor project p has a secret \"OTHER\"; set it first with: fnode secret set OTHER",
+    );
     assert_eq!(
         node.run_with(&["secret", "set", "EMPTY"], "\n").err,
         "fnode: the value is empty; write it to standard input, or use --file\n"

@@ -97,7 +97,8 @@ fn a_slow_git_delays_a_submission_by_a_second_and_no_more() {
     std::fs::set_permissions(&slow, std::fs::Permissions::from_mode(0o755)).unwrap();
     let path = format!("{}:{}", node.file("bin").display(), std::env::var("PATH").unwrap());
     let began = std::time::Instant::now();
-    let result = node.command(&["submit", dir.to_str().unwrap(), "--", "true"]).env("PATH", path).output().unwrap();
+    let words = ["submit", "--project=p", dir.to_str().unwrap(), "--", "true"];
+    let result = node.command(&words).env("PATH", path).output().unwrap();
     assert!(result.status.success(), "{}", String::from_utf8_lossy(&result.stderr));
     assert!(began.elapsed() < std::time::Duration::from_secs(10), "{:?}", began.elapsed());
     let jobs = node.json(&["jobs"]);

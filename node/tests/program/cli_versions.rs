@@ -94,7 +94,7 @@ fn versions_are_added_named_copied_and_removed() {
     assert_eq!(fs::read_to_string(node.file("old/first")).unwrap(), "one\n");
     node.refused(&["dataset", "get", "images", "--to", "old"], 2, "old already exists");
     node.refused(&["dataset", "get", "images@v9", "--to", "x"], 1, "dataset images has no version v9");
-    node.refused(&["dataset", "get", "images", "--to", "x", "--pattern", "z"], 1, "no file of images@v3 matches");
+    node.refused(&["dataset", "get", "images", "--to", "x", "--pattern", "z"], 1, "no file of test/images@v3 matches");
     node.refused(&["dataset", "show", "../a"], 2, "\"../a\" is not a valid name");
     for (reference, hint) in [
         ("images", "images is a dataset"),
@@ -157,9 +157,9 @@ fn work_that_needs_a_removed_version_is_named_refused_or_ended() {
     fs::remove_file(blob(&node, &changed)).unwrap();
     age(&node);
     node.ok(&["gc"]);
-    node.refused(&["job", "rerun", &first], 1, "the dataset images@v1 was removed");
+    node.refused(&["job", "rerun", &first], 1, "the dataset test/images@v1 was removed");
     node.ok(&["resume"]);
-    assert_never_starts(&node, &waiting, "the dataset images@v2 was removed");
+    assert_never_starts(&node, &waiting, "the dataset test/images@v2 was removed");
 }
 
 #[test]

@@ -53,11 +53,12 @@ fn a_job_cannot_administer_its_node_whatever_it_does_to_itself() {
 #[test]
 fn a_job_reads_no_secret_that_it_was_not_given() {
     let node = started();
-    let submits = "$FNODE_BIN submit --no-bundle --secret TOKEN --follow -- sh -c 'echo $TOKEN' 2>&1; true";
+    let submits =
+        "$FNODE_BIN submit --no-bundle --secret TOKEN --follow -- sh -c 'echo $TOKEN | tr a-z A-Z' 2>&1; true";
     let printed = output(&node, &[], submits);
     assert!(printed.starts_with("fnode: secret \"TOKEN\" was not given to this job"), "{printed}");
     let printed = output(&node, &["--secret", "TOKEN"], submits);
-    assert!(printed.contains("of the owner"), "a job can pass on its own secrets: {printed}");
+    assert!(printed.contains("OF THE OWNER"), "a job can pass on its own secrets: {printed}");
     // It also cannot get a secret by rerunning another job.
     let id = node.submit(&["--secret", "TOKEN"], &["true"]);
     node.completed(&id);
@@ -86,7 +87,7 @@ fn directories_of_the_node_that_a_job_has_changed_are_repaired() {
     let node = started();
     output(&node, &[], "cd $FNODE_HOME/jobs; mv checkpoints other; ln -s ../secrets checkpoints; chmod 500 .");
     output(&node, &[], "touch $FNODE_CHECKPOINT_DIR/weights");
-    assert_eq!(std::fs::read_dir(node.home().join("secrets")).unwrap().count(), 2, "the secret and the copies");
+    assert_eq!(std::fs::read_dir(node.home().join("secrets")).unwrap().count(), 2, "the copies and the masks");
 }
 
 #[test]

@@ -16,11 +16,13 @@ PROGRAM_NAMES = ("fnode", "foundations", "atlas-server")
 # The OpenAPI document of this release has fields that no response had. Some types shared a name, and all
 # confirmations shared the field `value`, which only those of the cache contained.
 NEVER_SENT = {
+    # The changelog has the step: laptops are upgraded with the nodes.
+    "1348ae1": re.compile(r"/laptop/preparations \w+\.(private_)?variables$"),
     FIRST: re.compile(
         r" response(\.jobs|\.unfinished)?\.error\.(code|message|hint)$"
         r"|/note_listing response\.(name|owner|created_at)$"
         r"|^(?!.*/cache/).* response\.value$"
-    )
+    ),
 }
 
 

@@ -192,6 +192,10 @@ class SeventhRelease(ThirdRelease):
         """Only the user who has recorded the directory sees this personal secret."""
         if "OWNERS_KEY@owner" in answer.get("names", []):
             answer["names"].remove("OWNERS_KEY@owner")
+        # A job names a secret without its user.
+        if "submit_command" in answer:
+            answer["submit_command"] = answer["submit_command"].replace("SHARED_NAME@reader", "SHARED_NAME")
+            answer["options"] = [word.replace("SHARED_NAME@reader", "SHARED_NAME") for word in answer["options"]]
         # A journal with a slash in its name now belongs to the project before that slash.
         if answer.get("name") == "vision/tuning":
             answer.update(project="vision", name="tuning")

@@ -14,6 +14,7 @@ class IgnoredFiles(unittest.TestCase):
         self.addCleanup(nodes.close)
         unpack(RELEASE / "home.tar.xz", nodes.home("a"))
         nodes.start("a")
+        nodes.run("a", "user", "recover")
         jobs = nodes.ask("a", "/api/fnode/v1/jobs?limit=1000")["jobs"]
         (job,) = [job for job in jobs if job["name"] == "dotenv"]
         route, own, other = f"/api/fnode/v1/jobs/{job['id']}/bundle", f"#user={job['user']}", "#user=reader"

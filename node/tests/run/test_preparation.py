@@ -121,6 +121,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
 
     def test_a_job_does_not_pass_on_what_its_node_has_set(self):
         self.write({"code": ""})
+        self.write({"fnode.toml": 'variables = ["MKL_*", "OMP_*"]'})
         done = self.sh("MKL_CBWR=AUTO $FNODE_BIN submit -q --no-bundle --cpus=0.1 -- true")
         self.assertNotIn("warning", done.stdout + done.stderr)
         self.assertEqual(

@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 import shutil
+import sys
 import unittest
 
 from node.tests.run import desk_case
@@ -15,6 +16,19 @@ from testing.lab import Lab, files_with
 DUMP = "python3", "-c", "import json, os; print(json.dumps(dict(os.environ)).encode().hex())"
 SECTION = (ROOT / "docs/reference/variables.md").read_text().split("## Variables that stay behind")[1].split("\n## ")[0]
 STAY_BEHIND = re.findall(r"`(\S+?)`", SECTION)
+FAILS_WITH_TOKEN = """
+import os, foundations
+
+def fail():
+    raise ValueError(os.environ["HF_TOKEN"])
+
+if __name__ == "__main__":
+    foundations.log_params({"hub": {"token": os.environ["HF_TOKEN"]}})
+    foundations.set_tag("login", os.environ["HF_TOKEN"])
+    with foundations.Executor() as executor:
+        executor.submit(fail).exception()
+    fail()
+"""
 
 
 def decoded(output):
@@ -84,7 +98,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
 class Colleagues(unittest.TestCase):
     def setUp(self):
         self.lab = Lab.of(self)
-        self.lab.start("a", "--cpus", "2")
+        self.lab.start("a", "--cpus", "2", desk=True)
         self.lab.start("b", "--cpus", "2")
         self.lab.meet()
         self.project = self.lab.base / "mnist"
@@ -124,11 +138,45 @@ class Colleagues(unittest.TestCase):
         self.assertEqual(rerun("bob"), ["1", "now", None, "1"])
 
     def test_values_outlast_their_node_and_go_with_the_last_work_that_has_them(self):
-        job = self.submit("ada", "--node=a", RATE="of-the-job")
+        job = self.submit("ada", "--node=a", RATE="rate-of-a-job")
         self.call("ada", "schedule", "add", "@yearly", "--name=yearly", "--", *DUMP, RATE="of-the-schedule")
         self.call("ada", "job", "delete", job)
         self.lab.run("a", "gc")
-        self.assertEqual([files_with(self.lab.home(node), b"of-the-job") for node in "ab"], [[], []])
+        self.assertEqual([files_with(self.lab.home(node), b"rate-of-a-job") for node in "ab"], [[], []])
         self.lab.kill("a")
         self.call("ada", "schedule", "run", "yearly", "--wait", node="b")
         self.assertEqual(decoded(self.call("ada", "logs", "yearly", node="b"))["RATE"], "of-the-schedule")
+
+    def test_a_colleague_runs_a_schedule_or_retries_a_pipeline_with_own_variables(self):
+        self.lab.run("a", "project", "member", "add", "mnist", "ada", "--level", "admin")
+        self.lab.run("a", "project", "member", "add", "mnist", "bob", "--level", "write")
+        (self.project / "steps.yaml").write_text("steps:\n  show: {command: 'echo $RATE; exit 1'}")
+
+        def step(user, *words, **shell):
+            variables = {"FNODE_TOKEN": self.tokens[user], **shell}
+            self.lab.call("a", "pipeline", *words, "--wait", variables=variables, cwd=self.project)
+            return self.call(user, "logs", json.loads(self.call(user, "--json", "jobs", "--mine"))["jobs"][0]["id"])
+
+        self.assertEqual(step("bob", "run", "steps.yaml", "--name=steps", RATE="first"), "first\n")
+        self.assertEqual(step("ada", "retry", "steps", RATE="of-ada"), "of-ada\n")
+        self.assertEqual(step("bob", "retry", "steps", RATE="later"), "first\n")
+
+        self.call("bob", "schedule", "add", "@yearly", "--name=yearly", "--", "printenv", "RATE", RATE="first")
+        self.assertEqual(self.call("ada", "schedule", "run", "yearly", "--follow", RATE="of-ada"), "of-ada\n")
+        self.assertEqual(self.call("bob", "schedule", "run", "yearly", "--follow", RATE="later"), "first\n")
+        self.call("ada", "schedule", "edit", "yearly", "--pattern=@monthly", RATE="taken")
+        self.assertEqual(self.call("ada", "schedule", "run", "yearly", "--follow", RATE="later"), "taken\n")
+
+    def test_a_script_and_a_call_store_no_credential_of_their_variables(self):
+        (self.project / "main.py").write_text(FAILS_WITH_TOKEN)
+        variables = {"PYTHONPATH": ROOT / "node/sdk", "FNODE_HOME": self.lab.home("a"), "FNODE_BIN": self.lab.program}
+        done = self.lab.execute(
+            [sys.executable, "-B", "main.py"], {**variables, "HF_TOKEN": "hf_madeUp0123"}, cwd=self.project
+        )
+        self.assertIn("ValueError: hf_madeUp0123", done.stderr)
+        jobs = json.loads(self.call("bob", "--json", "jobs"))["jobs"]
+        self.assertEqual(len(jobs), 2)
+        for job in jobs:
+            self.assertIn("*" * 13, self.call("bob", "job", "show", job["id"]))
+        for part in "store", "blobs":
+            self.assertEqual(files_with(self.lab.home("a") / part, b"hf_madeUp0123"), [])

@@ -103,7 +103,7 @@ class Journey(cases.LargeNode):
         exp = env.create_experiment("line")
         exp.run_exp(train, {"fit_intercept": True})
         key = env.upload_file(exp.create_file_path("prices.pkl"), "model")
-        made_by = models.lineage("prices.pkl").made_by
+        made_by = models.lineage("housing/prices.pkl").made_by
         self.assertEqual((made_by["id"], [link["name"] for link in made_by["read"]]), (exp.job_id, ["houses.csv"]))
 
         service = env.service_handler.deploy_model(key)
@@ -120,7 +120,7 @@ class Journey(cases.LargeNode):
         scored = job(run)
         self.assertAlmostEqual(scored["metrics"]["mean"]["last"], 5)
         self.assertIn(scored["node"]["name"], ("two", "three"))
-        self.assertEqual({use["id"] for use in datasets.lineage("houses.csv").used_by}, {exp.job_id, run})
+        self.assertEqual({use["id"] for use in datasets.lineage("housing/houses.csv").used_by}, {exp.job_id, run})
 
         expected = {"datasets": 1, "experiments": 2, "models": 1, "services": 1, "jobs": 2, "schedules": 1}
         until(lambda: self.counts("three") == expected)

@@ -300,9 +300,9 @@ class Options(unittest.TestCase):
         refuses = "nodes processes engine shared-directory separate-directories hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache no-trace"
         for words in self.taken("shell", refuses=refuses):
             command = self.lab.command("a", "shell", *self.files(words), *words)
-            with subprocess.Popen(
-                command, cwd=self.ada.home / "p", stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
-            ) as shell:
+            variables = {name: str(value) for name, value in {**self.lab.environment, **self.ada.variables}.items()}
+            streams = {"stdin": subprocess.DEVNULL, "stderr": subprocess.PIPE, "text": True}
+            with subprocess.Popen(command, cwd=self.ada.home / "p", env=variables, **streams) as shell:
                 try:
                     self.check(next(line for line in shell.stderr if "is queued" in line).split()[2], words, "on-lost")
                 finally:

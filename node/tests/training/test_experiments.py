@@ -103,7 +103,7 @@ class Experiments(NodesCase):
 
     def test_a_nested_parameter_is_compared_and_corrected_by_its_fields(self):
         for name, layers in ("two", 2), ("three", 3):
-            self.write("net.json", json.dumps({"api_token": name}))
+            self.write("net.json", json.dumps({"api_key": name}))
             self.finished(
                 name, "--params", json.dumps({"model": {"enc": {"layers": layers, "width": 8}}}), "--", "true"
             )
@@ -126,7 +126,7 @@ class Experiments(NodesCase):
 
     def test_a_changed_parameter_hides_no_other_change(self):
         for name, rate, argument, word, flag in ("one", 1, "small", "a", "false"), ("two", 2, "large", "b", "'false'"):
-            self.write("net.yaml", f"pad_token: {word}\namp: {flag}\nseed: {2**64 + rate}\n")
+            self.write("net.yaml", f"password: {word}\namp: {flag}\nseed: {2**64 + rate}\n")
             self.ok("run", "--project", "data", "--", "sh", "-c", f"seq {rate} 300 > rows.csv")
             self.finished(name, "--", "true", argument, "--rate", str(rate))
         changed = self.ok("job", "show", "two")
@@ -232,7 +232,7 @@ class Experiments(NodesCase):
         done = self.fnode("job", "diff", self.finished("edited", "--", "true"))
         self.assertEqual(done.returncode, 1)
         self.assertIn("lacks the changes of a.ipynb, b.bin, which were too large", done.stderr)
-        code = "from foundations._laptop import checkout as c; print(*c.add_checkout('.', dict.fromkeys(sys.argv[1:]))['diff'].values())"
+        code = "from foundations._laptop import checkout as c; print(*c.add_checkout('.', dict.fromkeys(sys.argv[1:], c.Entry.of_text('')))['diff'].values())"
         variables = {"PYTHONPATH": str(SDK), "PATH": os.environ["PATH"], "FOUNDATIONS_COMMAND_LINE": "True"}
         of_laptop = subprocess.check_output(
             [sys.executable, "-Bc", "import sys; " + code, *files], cwd=self.project, env=variables, text=True

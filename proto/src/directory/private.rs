@@ -1,11 +1,12 @@
 //! Which of a job's files only its user may list and fetch. The client writes that into [`PRIVATE_FILE`], so the fact
 //! travels with the bundle into reruns, sweeps, schedules and services. `docs/design/private-files.md` has the design.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::blob::{Manifest, ManifestFile};
+use crate::results::content;
 
 /// The entry of a manifest that has its [`PrivateFiles`] as JSON. It is never unpacked or listed.
 pub const PRIVATE_FILE: &str = ".fnode.private";
@@ -29,7 +30,7 @@ impl PrivateFiles {
     /// so 100,000 files in `data/` take one path.
     pub fn among<'a>(entries: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
         let mut private = Vec::new();
-        let mut open_directories = HashSet::new();
+        let mut open_directories = BTreeSet::new();
         let mut last_directory = "";
         for (path, is_private) in entries {
             if is_private {
@@ -85,6 +86,27 @@ impl PrivateFiles {
         }
         Self { paths, ..Self::default() }
     }
+
+    /// The private entries of `submitted` that stay private in the `outputs`. Those are the ones that the job has only
+    /// touched, and with `keeps_edited` also those for which [`may_be_edited_credential`] holds.
+    #[must_use]
+    pub fn kept_in(&self, submitted: &Manifest, outputs: &Manifest, keeps_edited: bool) -> Self {
+        let mut paths = BTreeSet::new();
+        for file in self.entries(submitted) {
+            if let Some(output) = outputs.get(&file.path)
+                && (content(output) == content(file) || (keeps_edited && may_be_edited_credential(&file.path)))
+            {
+                paths.insert(file.path.clone());
+            }
+        }
+        Self { paths, ..Self::default() }
+    }
+}
+
+/// Whether a private file stays private when it changes, as `.env` does. Other files then count as results.
+#[must_use]
+pub fn may_be_edited_credential(path: &str) -> bool {
+    path.split('/').any(|name| name.starts_with('.') || name.ends_with(".env"))
 }
 
 fn directories_above(path: &str) -> impl Iterator<Item = &str> {

@@ -16,7 +16,7 @@ use crate::model::id::{GroupId, JobId, NodeId};
 use crate::model::input::{Plan, StepInput};
 use crate::model::job::{Checkpoint, GroupSpec};
 use crate::model::round::{ComputeEngine, NodeCount};
-use crate::private::shell::ShellRef;
+use crate::model::shell_ref::ShellRef;
 
 /// Time between SIGTERM and SIGKILL unless a job has its own.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(10);

@@ -18,6 +18,7 @@ pub mod ranking;
 pub mod role;
 pub mod round;
 pub mod sharing;
+pub mod shell_ref;
 pub mod size;
 pub mod sparse;
 pub mod statistic;

@@ -7,7 +7,7 @@ const CERTAIN: [&str; 8] =
 /// The same for these words before `key`.
 const BEFORE_KEY: [&str; 3] = ["api", "access", "private"];
 /// These words also name ordinary settings, such as `sort_key` and `eos_token`. Their value decides.
-const POSSIBLE: [&str; 5] = ["token", "key", "pass", "pwd", "auth"];
+const POSSIBLE: [&str; 6] = ["token", "key", "pass", "pwd", "auth", "pat"];
 const SWITCHES: [&str; 11] = ["", "0", "1", "true", "false", "yes", "no", "on", "off", "none", "null"];
 /// Minimum length of a value that has one of the [`POSSIBLE`] words.
 const LENGTH_MIN: usize = 8;
@@ -18,7 +18,7 @@ pub fn credential_in<'a>(name: &str, value: &'a str) -> Option<&'a str> {
     if let Some(password) = password_of_url(value) {
         return Some(password);
     }
-    if SWITCHES.iter().any(|switch| value.eq_ignore_ascii_case(switch)) || value.starts_with('/') {
+    if SWITCHES.iter().any(|switch| value.eq_ignore_ascii_case(switch)) || is_path(value) {
         return None;
     }
     let words = words(name);
@@ -26,6 +26,18 @@ pub fn credential_in<'a>(name: &str, value: &'a str) -> Option<&'a str> {
     let has_pair = words.windows(2).any(|pair| BEFORE_KEY.contains(&pair[0].as_str()) && pair[1] == "key");
     let is_credential = has_word(&CERTAIN) || has_pair || (has_word(&POSSIBLE) && looks_generated(value));
     is_credential.then_some(value)
+}
+
+/// Whether any value with this name could be a credential, or lead to one.
+#[must_use]
+pub fn may_name_credential(name: &str) -> bool {
+    words(name).iter().any(|word| CERTAIN.contains(&word.as_str()) || POSSIBLE.contains(&word.as_str()))
+}
+
+/// A key in base64 can begin with a slash, too.
+fn is_path(value: &str) -> bool {
+    let is_base64 = value.chars().all(|letter| letter.is_ascii_alphanumeric() || "+/=".contains(letter));
+    value.starts_with('/') && !(is_base64 && value.contains(|letter: char| letter.is_ascii_uppercase()))
 }
 
 /// `hf_a1B2c3D4` and `hf_aBcDeFgH` do. `accuracy`, `16384000` and `<|endoftext|>` do not.
@@ -43,8 +55,10 @@ fn password_of_url(value: &str) -> Option<&str> {
     value.split("://").skip(1).find_map(|rest| {
         let authority = rest.split(['/', ' ']).next()?;
         let (login, _host) = authority.rsplit_once('@')?;
-        let (_user, password) = login.split_once(':')?;
-        Some(password).filter(|password| !password.is_empty())
+        match login.split_once(':') {
+            Some((_user, password)) => Some(password).filter(|password| !password.is_empty()),
+            None => Some(login).filter(|token| token.len() >= 2 * LENGTH_MIN && looks_generated(token)),
+        }
     })
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::machine::is_of_machine;
 use crate::ContentId;
+pub use crate::model::shell_ref::{ShellOwner, ShellRef};
 
 /// Stands for the job's directory in a stored value. No real value can have this character.
 const DIRECTORY: &str = "\0";
@@ -19,15 +20,6 @@ pub const SET_BY_NODE: &str = "FNODE_SET_BY_NODE";
 
 pub type Variables = BTreeMap<String, String>;
 
-/// Who may give the variables of a shell to a job, and so read them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShellOwner {
-    pub user: String,
-    /// The id of a token that may not use secrets, if the variables came with one. It can use only its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token: Option<String>,
-}
-
 /// It does not implement `Debug`, so that it gets into no log.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shell {
@@ -35,24 +27,6 @@ pub struct Shell {
     pub values: Variables,
     /// The names of the variables whose values the readers of a job may see.
     pub shown: BTreeSet<String>,
-}
-
-/// What the log says about a [`Shell`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ShellRef {
-    /// See [`id_text`].
-    pub id: String,
-    /// Anybody can write a reference, so whoever reads the shell compares this with its real owner.
-    pub owner: ShellOwner,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub shown: Variables,
-    /// In a change of earlier work: the variables that get new values.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub replaces: BTreeSet<String>,
-    /// In a change without new files: the work gets no other variables of this shell, unless it gets another user.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub adds_nothing: bool,
 }
 
 /// Where the submitted directory is on the machine of its user.

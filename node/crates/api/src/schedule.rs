@@ -9,6 +9,7 @@ use super::error::ErrorBody;
 use super::job::JobStatus;
 use super::pipeline::PipelineRequest;
 use super::submit::SubmitRequest;
+use super::submit::shell::ShellInfo;
 use crate::text::is_in_name;
 
 /// Maximum length of the name of a schedule, in bytes.
@@ -45,11 +46,17 @@ pub struct ScheduleSettings {
     pub job: Option<SubmitRequest>,
     /// The pipeline that each tick runs instead of a job. Its `id` is ignored.
     pub pipeline: Option<PipelineRequest>,
+    /// The variables of the caller. The work gets them if this change makes it the caller's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shell: Option<ShellInfo>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RunScheduleRequest {
+    /// The variables of the caller. The run gets them if it is the caller's, and not that of the schedule's user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shell: Option<ShellInfo>,
     /// The past tick that the run gets as `FNODE_SCHEDULE_TICK`: a time in the zone of the schedule or with an offset,
     /// or a date that has one tick. Absent: the present time.
     pub tick: Option<String>,

@@ -1,6 +1,7 @@
 //! The project that a command means. `node/sdk/foundations/_project.py` has the same rule for laptops and scripts, and
 //! `node/tests/people/test_finding.py` compares the answers of both.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -57,6 +58,15 @@ pub(crate) fn is_declared() -> Result<bool, CliError> {
 /// The project for work with the `files` of a directory, or else for work from the current one, unless one is `given`.
 /// From now on, the requests of this command let the node check that the work may go there.
 pub fn for_work(given: Option<&str>, files: Option<&Path>) -> Result<String, CliError> {
+    for_files(given, files, None)
+}
+
+/// Like [`for_work`] without files, for a version whose `data` may lie in the clone of a closed project.
+pub(crate) fn for_data(given: Option<&str>, data: &Path) -> Result<String, CliError> {
+    for_files(given, None, data.canonicalize().ok())
+}
+
+fn for_files(given: Option<&str>, files: Option<&Path>, data: Option<PathBuf>) -> Result<String, CliError> {
     let dir = files.unwrap_or(Path::new("."));
     let full = without_links(dir);
     let (name, source) = find(given, &full)?;
@@ -69,7 +79,10 @@ pub fn for_work(given: Option<&str>, files: Option<&Path>) -> Result<String, Cli
         // Whoever adds a dataset to `clinic` from some repository does not say that this is the repository of `clinic`.
         let is_unrelated = source == ProjectSource::Job || source == ProjectSource::Option && files.is_none();
         let repository = Repository::around(&full).filter(|_| !is_unrelated);
-        let marks = repository.map(|repository| repository.marks().join("\n")).unwrap_or_default();
+        let of_data = data.filter(|_| !source.is_chosen()).and_then(|data| Repository::around(&data));
+        let marks = repository.iter().chain(&of_data).flat_map(|repository| repository.marks(source.is_chosen()));
+        let mut seen = BTreeSet::new();
+        let marks = Vec::from_iter(marks.filter(|mark| seen.insert(mark.clone()))).join("\n");
         query(&[("destination", name.as_str()), ("source", source.as_str()), ("repository", &marks)])
             .replacen('?', "&", 1)
     });

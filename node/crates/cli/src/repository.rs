@@ -4,12 +4,16 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
 use proto::destination::{address_mark, commit_mark};
 
 /// Maximum number of addresses, and of first commits.
 const MARKS_MAX: usize = 4;
+/// Maximum time to wait for the first commits.
+const GIT_MAX: Duration = Duration::from_secs(2);
+const GIT_MAX_FOR_DECISION: Duration = Duration::from_mins(10);
 
 /// A git repository. All its worktrees are the same one.
 pub(crate) struct Repository {
@@ -36,11 +40,18 @@ impl Repository {
         Some(name.strip_suffix(".git").unwrap_or(name))
     }
 
-    /// Its place, the addresses of its remotes, and its first commits.
-    pub(crate) fn marks(&self) -> Vec<String> {
+    /// Its place, the addresses of its remotes, and its first commits. If nobody has chosen the project, these marks decide
+    /// whether the work may go there. So git then gets all the time that it needs, and a submodule also has the marks of
+    /// the repository around it.
+    pub(crate) fn marks(&self, is_chosen: bool) -> Vec<String> {
         let mut marks = Vec::from_iter(self.place().to_str().map(address_mark));
         marks.extend(self.remotes().iter().take(MARKS_MAX).map(|address| address_mark(address)));
-        marks.extend(self.first_commits().split_whitespace().take(MARKS_MAX).map(commit_mark));
+        let commits = self.first_commits(if is_chosen { GIT_MAX } else { GIT_MAX_FOR_DECISION });
+        marks.extend(commits.split_whitespace().take(MARKS_MAX).map(commit_mark));
+        let outer = self.top.parent().and_then(Self::around);
+        if let Some(outer) = outer.filter(|outer| !is_chosen && self.git.starts_with(outer.git.join("modules"))) {
+            marks.extend(outer.marks(is_chosen));
+        }
         marks
     }
 
@@ -69,17 +80,17 @@ impl Repository {
     }
 
     /// One in each line. Git reads the whole history to find them, so they are remembered for each clone.
-    fn first_commits(&self) -> String {
+    fn first_commits(&self, limit: Duration) -> String {
         let oldest = read(&self.git.join("shallow"));
         if !oldest.is_empty() {
             return oldest;
         }
-        let Some(path) = self.memory() else { return self.ask_git() };
+        let Some(path) = self.memory() else { return self.ask_git(limit) };
         let remembered = read(&path);
         if !remembered.is_empty() {
             return remembered;
         }
-        let commits = self.ask_git();
+        let commits = self.ask_git(limit);
         // Without the file, git is asked again.
         let _ = remember(&path, &commits);
         commits
@@ -96,10 +107,10 @@ impl Repository {
     }
 
     /// Empty if git is missing, or if the repository has no commit yet.
-    fn ask_git(&self) -> String {
+    fn ask_git(&self, limit: Duration) -> String {
         let mut git = Command::new("git");
-        git.args(["rev-list", "--max-parents=0", "HEAD", "--"]).current_dir(&self.top).stdin(Stdio::null());
-        git.output().map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+        git.args(["rev-list", "--max-parents=0", "HEAD", "--"]).current_dir(&self.top);
+        exec::inventory::command::run(&mut git, limit).ok().and_then(|done| done.success()).unwrap_or_default()
     }
 }
 

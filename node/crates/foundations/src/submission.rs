@@ -577,12 +577,12 @@ mod tests {
     }
 
     #[test]
-    fn stages_have_a_project_and_parameters_of_their_own() {
+    fn stages_have_the_project_of_their_directory_and_parameters_of_their_own() {
         let dir = tempfile::tempdir().unwrap();
         let stages = r#"{"task": {"stages": {"command": ["python", "-m", "x"]}}}"#;
         std::fs::write(dir.path().join("job.config.yaml"), "params: {a: 1}\nentrypoint: sh\n").unwrap();
         let found = request(dir.path(), stages);
-        assert_eq!((found.project.as_str(), found.params), ("default", None));
+        assert_eq!((found.project.as_str(), found.params), (dir.path().file_name().unwrap().to_str().unwrap(), None));
         assert_eq!(found.command, strings(&["python", "-m", "x"]));
         std::fs::write(dir.path().join("job.config.yaml"), "project_name: named\n").unwrap();
         assert_eq!(request(dir.path(), stages).project, "named");

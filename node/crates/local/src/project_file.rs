@@ -1,5 +1,6 @@
 //! `fnode.toml`, in which a project gives its name, and sets defaults for everybody who submits it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -20,14 +21,19 @@ pub struct ProjectFile {
     pub shared: Vec<String>,
 }
 
-/// Reads the file in `dir`, or else the nearest one above it in the same repository.
+/// Reads the file in `dir`, or else the nearest one above it. The search ends at the top of the repository, and outside
+/// of git before a directory of another account.
 ///
 /// # Errors
 /// The cause and the remedy.
 pub fn read(dir: &Path) -> Result<ProjectFile, String> {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-    let depth = dir.ancestors().position(|above| above.join(".git").exists()).unwrap_or(0);
-    let Some(path) = dir.ancestors().take(depth + 1).map(|above| above.join(NAME)).find(|path| path.is_file()) else {
+    let owner = |dir: &Path| dir.metadata().map(|meta| meta.uid()).ok();
+    let count = match dir.ancestors().position(|above| above.join(".git").exists()) {
+        Some(depth) => depth + 1,
+        None => dir.ancestors().take_while(|above| owner(above) == owner(&dir)).count(),
+    };
+    let Some(path) = dir.ancestors().take(count).map(|above| above.join(NAME)).find(|path| path.is_file()) else {
         return Ok(ProjectFile::default());
     };
     let bytes =

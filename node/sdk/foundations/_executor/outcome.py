@@ -7,6 +7,7 @@ import os
 from .._cache.storage import container
 from .._errors import DaemonError, RemoteException
 from .._functions import pickler, script
+from .._secrets import masked
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -67,7 +68,10 @@ def _describe(error: BaseException) -> Tuple[bytes, str, str]:
         data = _pack(error).joined()
     except container.NotStorableError:
         data = b""
-    return data, traceback.format_exception_only(type(error), error)[-1].strip(), text
+    # All readers of the job can fetch the file.
+    pickled = data.decode("utf-8", "replace")
+    line = traceback.format_exception_only(type(error), error)[-1].strip()
+    return (data if masked(pickled) == pickled else b""), masked(line), masked(text)
 
 
 def read(job_id: str, state: str, rank: int = 0) -> Outcome:

@@ -26,7 +26,7 @@ _JUNCTION = 0xA0000003
 FETCHED_MARK, MODES_FILE, ORDER_FILE = ".fnode-fetched", ".fnode.modes", ".fnode.order"
 PRIVATE_FILE = ".fnode.private"
 # What a fetch has put beside a path that was taken.
-_SECOND_VERSION = re.compile(r"\.fnode-[0-9a-fA-F]{8}[0-9.-]*$")
+_SECOND_VERSION = re.compile(r"\.(fnode|before)-[0-9a-fA-F]{8}[0-9.-]*$")
 
 
 @dataclass

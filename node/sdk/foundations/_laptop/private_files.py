@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import pathlib
 import subprocess
@@ -71,12 +72,32 @@ class GitPatterns:
         yield directory / ".gitignore"
 
 
+class LinkedFiles:
+    """A file that a link has brought in from outside of `root` is as private as it is at its own place."""
+
+    def __init__(self, root: str) -> None:
+        self._root = pathlib.Path(root).resolve()
+        self._real_directory = functools.lru_cache(maxsize=None)(pathlib.Path.resolve)
+        self._patterns = functools.lru_cache(maxsize=None)(GitPatterns)
+
+    def is_private(self, path: str) -> bool:
+        place = self._root / path
+        real = place.resolve() if place.is_symlink() else self._real_directory(place.parent) / place.name
+        if self._root in real.parents:
+            return False
+        apart = [above for above in real.parents if above not in self._root.parents]
+        is_closed = _system.IS_POSIX and any(not above.stat().st_mode & 0o001 for above in apart)
+        return is_closed or bool(self._patterns(str(real.parent)).ignored_part(real.name))
+
+
 def find(root: str, modes: Mapping[str, int | None], empty_directories: set[str]) -> dict[str, Privacy]:
     """`modes` has each entry, with the permissions of a file. The result lacks the ordinary entries."""
     git = GitPatterns(root)
     ignored = {path for path in modes if git.ignored_part(path, path in empty_directories)}
     tracked = _tracked_despite_patterns(root) if ignored else set()
     is_shared = _shared_files(root)
+    is_home = os.path.realpath(root) == os.path.realpath(os.path.expanduser("~"))
+    linked = LinkedFiles(root)
     directory_modes: dict[str, int] = {}
     found = {}
     for path, mode in modes.items():
@@ -92,6 +113,7 @@ def find(root: str, modes: Mapping[str, int | None], empty_directories: set[str]
             is_closed = is_closed or not of_directory & 0o001
             if not _is_usual(of_directory) and (not of_directory & 0o001 or git.ignored_part(directory, True)):
                 own_modes[directory] = of_directory
+        is_closed = is_closed or (is_home and path.startswith(".")) or (mode is not None and linked.is_private(path))
         if is_closed or path in ignored:
             found[path] = Privacy((is_closed or path not in tracked) and not is_shared(path), own_modes)
     return found

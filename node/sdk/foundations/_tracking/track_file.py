@@ -91,7 +91,13 @@ def close() -> None:
 
 def encode_line(*values: str) -> bytes:
     """A line from the JSON text of its values. Characters that are not valid Unicode are replaced."""
-    return ("[" + ",".join(values) + "]\n").encode("utf-8", "replace")
+    line = "[" + ",".join(values) + "]\n"
+    # All readers of a job see its parameters, its tags and its exception.
+    if values[0] in ('"p"', '"h"', '"i"', '"t"', '"e"'):
+        from .._secrets import masked
+
+        line = masked(line)
+    return line.encode("utf-8", "replace")
 
 
 def check_length(line: bytes, name: str, remedy: str) -> None:

@@ -25,7 +25,7 @@ pub struct OriginQuery {
 pub struct WritersRequest {
     /// The BLAKE3 hash of the file at each path.
     pub files: BTreeMap<String, String>,
-    /// The jobs of this project come before those of others.
+    /// Only this project and `default` are searched. Empty: all projects.
     pub project: String,
 }
 

@@ -190,6 +190,15 @@ impl Options {
         self
     }
 
+    /// Whether these `words` of a change ask for anything. Each change has the caller's shell, in case it gets the work.
+    #[must_use]
+    pub fn is_change(words: &[String]) -> bool {
+        words.iter().any(|word| match word.strip_prefix("--shell=") {
+            Some(shell) => serde_json::from_str::<ShellInfo>(shell).is_ok_and(|shell| !shell.replaces.is_empty()),
+            None => true,
+        })
+    }
+
     /// Leaves out the options with these names, which spaces separate.
     #[must_use]
     pub fn without(mut self, names: &str) -> Self {

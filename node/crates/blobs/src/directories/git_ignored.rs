@@ -152,6 +152,11 @@ impl GitVariables {
         Self::read(|name| std::env::var_os(name))
     }
 
+    /// `dir` must be canonical.
+    pub(super) fn is_home(&self, dir: &Path) -> bool {
+        self.home.as_ref().is_some_and(|home| home.canonicalize().is_ok_and(|home| home == dir))
+    }
+
     /// The files that `core.excludesFile` names, or else the usual one. Git takes only one, so this may ignore more.
     fn exclude_files(&self, top: &Path, repository: Option<&Path>) -> Vec<PathBuf> {
         let settings = self.config_home.clone().or_else(|| Some(self.home.as_ref()?.join(".config")));
@@ -205,6 +210,15 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn golden_git_variables() {
+        use fixtures::golden::{Sample, check};
+
+        let variables = GitVariables::read(|name| Some(name.into()));
+        let text = proto::model::codec::to_text(&variables);
+        check("blobs.GitVariables", &[Sample::text("of a script that was started by hand", &variables, &text)]);
+    }
 
     #[test]
     fn the_patterns_of_the_whole_repository_count() {

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ignore::Match;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles, has_git_login, is_closed, is_git_config, is_usual_mode};
-use proto::model::blob::{FileKind, os_path};
+use proto::model::blob::{FileKind, os_path, path_text};
 use proto::model::codec;
 use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
@@ -33,12 +33,19 @@ pub(super) struct ListedPath {
     is_directory: bool,
     /// Only a file has it.
     mode: Option<u32>,
+    /// The file to which a link has led.
+    source: Option<PathBuf>,
 }
 
 impl From<&WalkedEntry> for ListedPath {
     fn from(entry: &WalkedEntry) -> Self {
         let mode = if let WalkedKind::File { mode, .. } = entry.kind { Some(mode) } else { None };
-        Self { path: entry.path.clone(), is_directory: matches!(entry.kind, WalkedKind::EmptyDirectory), mode }
+        Self {
+            path: entry.path.clone(),
+            is_directory: matches!(entry.kind, WalkedKind::EmptyDirectory),
+            mode,
+            source: entry.source.clone(),
+        }
     }
 }
 
@@ -62,7 +69,37 @@ impl DiskPrivacy {
             let mode = root.join(os_path(path)).metadata().map_or(0o700, |meta| meta.mode() & 0o777);
             found.note(path, mode, true);
         }
+        found.note_linked(root, user, entries);
+        if user.is_home(root) {
+            let tops = entries.iter().filter_map(|entry| entry.path.split('/').next());
+            found.closed.paths.extend(tops.filter(|name| name.starts_with('.')).map(str::to_owned));
+        }
         found
+    }
+
+    /// A file that a link has brought in from outside is as private as it is at its own place.
+    fn note_linked(&mut self, root: &Path, user: &GitVariables, entries: &[ListedPath]) {
+        let mut by_directory = BTreeMap::<&Path, Vec<(String, &str)>>::new();
+        for entry in entries {
+            if let Some(source) = &entry.source
+                && let Some((directory, name)) = source.parent().zip(source.file_name())
+            {
+                by_directory.entry(directory).or_default().push((path_text(Path::new(name)), &entry.path));
+            }
+        }
+        for (directory, files) in by_directory {
+            let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
+            let mut apart = directory.ancestors().take_while(|above| !root.starts_with(above));
+            let is_hidden = apart.any(|above| above.metadata().is_ok_and(|meta| is_closed(meta.mode(), true)));
+            let ignored = git_ignored::on_disk(&directory, user, files.iter().map(|(name, _)| (name.as_str(), false)));
+            let private = files.iter().filter(|(name, _)| is_hidden || ignored.contains(name));
+            self.closed.paths.extend(private.map(|(_, path)| (*path).to_owned()));
+        }
+    }
+
+    /// Makes these files private for a reason that the disk does not show.
+    pub fn add_private(&mut self, paths: impl Iterator<Item = String>) {
+        self.closed.paths.extend(paths);
     }
 
     fn note(&mut self, path: &str, mode: u32, is_directory: bool) {

@@ -345,10 +345,13 @@ fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
     (by_default || is_second_version(&name.to_string_lossy())) && !included.matched(entry.path(), is_dir).is_whitelist()
 }
 
-/// Whether a fetch has put this beside a path that was taken, as `model.pt.fnode-0a1b2c3d`. The end of the job's id may
-/// be followed by its index in an array, and by a number.
+/// Whether a fetch has put this beside a path that was taken, as `model.pt.fnode-0a1b2c3d` or `.env.before-0a1b2c3d`.
+/// The end of the job's id may be followed by its index in an array, and by a number.
 fn is_second_version(name: &str) -> bool {
-    let tag = name.rsplit_once(".fnode-").and_then(|(_, tag)| tag.split_at_checked(8));
+    let tag = name
+        .rsplit_once(".fnode-")
+        .or_else(|| name.rsplit_once(".before-"))
+        .and_then(|(_, tag)| tag.split_at_checked(8));
     tag.is_some_and(|(id, numbers)| {
         id.chars().all(|c| c.is_ascii_hexdigit()) && numbers.chars().all(|c| c.is_ascii_digit() || ".-".contains(c))
     })

@@ -179,8 +179,7 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
     let earlier = find(&mut client, &args.name.pipeline).await?;
     let mut job = SubmitRequest { project: earlier.line.project.clone(), ..SubmitRequest::default() };
     let changed = change(&mut client, &mut job, &args.options, None, WorkKind::Job, output.is_json()).await?;
-    // The steps keep their variables, so the present shell matters only for `--env`.
-    let options = changed.without(if args.options.has("env build-env") { "" } else { "shell" }).words();
+    let options = changed.words();
     let mut request = RetryRequest { from: args.from.clone(), definition: None, options, restart: args.restart };
     // Without the file, only the directory in which the user stands is known to be theirs.
     let mut checkout = std::env::current_dir().ok().filter(|here| Path::new(&earlier.file).parent() == Some(here));

@@ -13,6 +13,7 @@ use super::exit::Exit;
 use super::output::{Printer, fields, print_done, say};
 use crate::jobs::follow;
 use crate::jobs::follow::LogStart;
+use crate::submit::changes::own_shell;
 use api::Done;
 use api::schedule::{
     AddScheduleRequest, RunScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo,
@@ -63,7 +64,8 @@ pub async fn details(client: &mut Client, name: &str) -> Result<ScheduleDetails,
 }
 
 pub async fn set_paused(client: &mut Client, name: &str, paused: bool) -> Result<ScheduleDetails, CliError> {
-    let settings = ScheduleSettings { paused: Some(paused), ..ScheduleSettings::default() };
+    let shell = if paused { None } else { Some(own_shell(client).await?) };
+    let settings = ScheduleSettings { paused: Some(paused), shell, ..ScheduleSettings::default() };
     client.json(Method::PATCH, &route(name), Some(&settings)).await
 }
 
@@ -87,6 +89,7 @@ async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Printer) -> R
     if settings == ScheduleSettings::default() {
         return Err(CliError::usage("there is nothing to change", "give --pattern, a directory, or another option"));
     }
+    let settings = ScheduleSettings { shell: Some(own_shell(client).await?), ..settings };
     client.json(Method::PATCH, &route(&args.schedule), Some(&settings)).await
 }
 
@@ -97,13 +100,8 @@ async fn run(
     then: PipelineFollowArgs,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    let request = RunScheduleRequest { tick };
+    let request = RunScheduleRequest { tick, shell: Some(own_shell(&mut client).await?) };
     let run: TickInfo = client.post(&format!("{}/run", route(name)), &request).await?;
-    if request.tick.is_some() && run.for_tick.is_none() {
-        return Err(CliError::Start(
-            "the node is too old for --tick, and has started a run for now; upgrade it".to_owned(),
-        ));
-    }
     let text = match (&run.job, &run.pipeline) {
         (Some(job), _) if then.watch => {
             say(&format!("job {job}"));

@@ -17,7 +17,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use local::selection::shared;
 use proto::directory::ORDER_FILE;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
-use proto::model::blob::FileKind;
+use proto::model::blob::{FileKind, path_text};
 use proto::model::codec;
 use proto::{ContentId, Manifest, ManifestFile};
 
@@ -26,7 +26,7 @@ use super::batches;
 use super::bundle_warnings;
 use super::checkout::{self, CheckoutScan};
 use super::prepare::{Messages, WorkKind};
-use crate::client::Client;
+use crate::client::{Client, segment};
 use crate::error::CliError;
 use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
@@ -93,18 +93,34 @@ impl Directories {
         let mut looking = (work != WorkKind::Workspace).then(|| checkout::begin(dir));
         // Git may rewrite its index, which must not happen after that file was hashed.
         let looked = looking.take_if(|_| has_repositories).map(JoinHandle::join);
-        let surveyed = match hash(client, dir, has_repositories, is_quiet) {
+        let mut surveyed = match hash(client, dir, has_repositories, is_quiet) {
             // The files of a run come back, so it needs a directory even if that is empty.
             Err(CliError::Pack(blobs::PackError::Empty(dir))) if choices.is_run => {
                 DirSurvey { dir, ..DirSurvey::default() }
             }
             surveyed => surveyed?,
         };
+        keep_private_of_job(client, &mut surveyed).await?;
         let has_ignored = surveyed.privacy.has_ignored();
         let tracked = if has_ignored { shared::tracked_despite_patterns(&surveyed.dir) } else { BTreeSet::new() };
         let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
         Ok(place.insert(HashedDirectory { surveyed, checkout, tracked, active: None, last: None }))
     }
+}
+
+/// A job that submits its own directory passes its private files on as such. It lacks the settings of its user's git.
+async fn keep_private_of_job(client: &mut Client, surveyed: &mut DirSurvey) -> Result<(), CliError> {
+    let top = std::env::var_os("FNODE_JOB_DIR").and_then(|dir| Path::new(&dir).canonicalize().ok());
+    let start = top.and_then(|top| Some(path_text(surveyed.dir.strip_prefix(top).ok()?)));
+    let (Ok(job), Some(start)) = (std::env::var("FNODE_JOB_ID"), start) else { return Ok(()) };
+    let list = match client.get_bytes(&format!("/jobs/{}/bundle/{PRIVATE_FILE}", segment(&job))).await {
+        Ok(text) => serde_json::from_slice::<PrivateFiles>(&text).unwrap_or_default(),
+        Err(error) if error.has_code(ErrorCode::NotFound) => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    let is_private = |path: &&String| list.contains(format!("{start}/{path}").trim_start_matches('/'));
+    surveyed.privacy.add_private(surveyed.manifest.files.iter().map(|file| &file.path).filter(is_private).cloned());
+    Ok(())
 }
 
 impl HashedDirectory {

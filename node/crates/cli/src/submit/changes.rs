@@ -26,6 +26,11 @@ pub(crate) fn asked_for(job: &JobDetails) -> Result<SubmitRequest, CliError> {
     Ok(asked)
 }
 
+/// Stores the variables of this process for work that the command takes over from a colleague. Own work keeps its own.
+pub(crate) async fn own_shell(client: &mut Client) -> Result<ShellInfo, CliError> {
+    Ok(ShellInfo { adds_nothing: true, ..variables::store(client, &SubmitRequest::default(), None).await? })
+}
+
 /// Merges the given options and the files of `dir` into `job`. Returns the options with which the node gets the same.
 pub(crate) async fn change(
     client: &mut Client,

@@ -71,7 +71,7 @@ async fn apply_to(
     let mut warnings = Vec::new();
     let unknown = saves::of_unknown_origin(job, files, &fetched);
     if is_many && !unknown.is_empty() {
-        match client.post("/origins", &WritersRequest { files: unknown, project: job.project.clone() }).await {
+        match client.post("/origins", &WritersRequest { files: unknown, project: String::new() }).await {
             Ok(WritersResponse { jobs }) => fetched.files.extend(jobs),
             Err(error) => warnings.push(format!("the jobs may get the checkpoint of another job: {error}")),
         }

@@ -45,7 +45,15 @@ pub(super) async fn store(
         unsent.extend(paths.filter(is_unsent).map(str::to_owned));
     }
     let shown = settings.variables;
-    let request = ShellRequest { variables, named, shown, directories, unsent, ..ShellRequest::default() };
+    let request = ShellRequest {
+        user: crate::named_user(),
+        variables,
+        named,
+        shown,
+        directories,
+        unsent,
+        ..ShellRequest::default()
+    };
     client.post("/shells", &request).await
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     let of_name = route(kind, &name);
     let in_name = name.split_once('/').filter(|_| !is_unnamed).map(|(project, _)| project);
     let is_project_given = project.is_some() || in_name.is_some();
-    let project = project::for_work(project.as_deref().or(in_name), None)?;
+    let project = project::for_data(project.as_deref().or(in_name), Path::new(&source))?;
     let mut request = AddVersionRequest {
         job: calling_job(),
         user: named_user(),

@@ -47,12 +47,6 @@ pub async fn among(
     of_directory(replication, blobs, &Manifest { files: needed.cloned().collect(), removed: Vec::new() }).await
 }
 
-/// Whether the outputs of such a job can have files that it has not written.
-#[must_use]
-pub fn has_given_outputs(spec: &GroupSpec) -> bool {
-    spec.external_process.is_some() || spec.options.checkpoint.is_some()
-}
-
 /// The private files among the `outputs` of a job, and their user. The outputs of a script that was started by hand are
 /// its whole directory, and a checkpoint directory is stored with the submitted files in it.
 ///
@@ -65,9 +59,9 @@ pub async fn of_outputs(
     outputs: &Manifest,
 ) -> Result<(PrivateFiles, String), NodeError> {
     let mut private = PrivateFiles::default();
-    if spec.external_process.is_some() || (has_given_outputs(spec) && outputs.get(PRIVATE_FILE).is_some()) {
+    if spec.external_process.is_some() || outputs.get(PRIVATE_FILE).is_some() {
         private = of_directory(replication, blobs, outputs).await?;
-    } else if let Some(bundle) = spec.bundle.filter(|_| has_given_outputs(spec)) {
+    } else if let Some(bundle) = spec.bundle.filter(|_| spec.options.checkpoint.is_some()) {
         // An earlier release has stored these outputs, or the node of the last attempt was lost.
         match replication.fetch_manifest(bundle.manifest).await {
             Ok(submitted) => {

@@ -68,7 +68,7 @@ pub struct Mount {
 
 /// The ways on which variables reach the container.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Variables {
+pub(super) struct ContainerVariables {
     /// Content for `--env-file`.
     pub(super) file: String,
     pub(super) options: Vec<String>,
@@ -97,8 +97,8 @@ impl ContainerPlan {
     }
 
     /// A file of variables cannot have values with several lines. Secrets must not be on the command line.
-    pub(super) fn variables(&self, inside: &BTreeMap<String, String>) -> Result<Variables, String> {
-        let mut variables = Variables::default();
+    pub(super) fn variables(&self, inside: &BTreeMap<String, String>) -> Result<ContainerVariables, String> {
+        let mut variables = ContainerVariables::default();
         for (name, value) in inside {
             if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
                 return Err(format!("{name:?} cannot name a variable"));
@@ -270,7 +270,10 @@ mod tests {
     #[test]
     fn secrets_are_in_no_option_and_cannot_change_the_engine() {
         let of = |name: &str, value: &str| plan(EngineKind::Docker).variables(&[(name.into(), value.into())].into());
-        assert_eq!(of("LD_PRELOAD", "/x"), Ok(Variables { file: "LD_PRELOAD=/x\n".into(), ..Variables::default() }));
+        assert_eq!(
+            of("LD_PRELOAD", "/x"),
+            Ok(ContainerVariables { file: "LD_PRELOAD=/x\n".into(), ..ContainerVariables::default() })
+        );
         assert_eq!(of("TEXT", "a\nb").expect("valid").options, ["--env=TEXT=a\nb"]);
         let key = of("SSH_KEY", "a\nb").expect("valid");
         assert_eq!((key.options, key.inherited.len()), (vec!["--env=SSH_KEY".to_owned()], 1));

@@ -33,7 +33,7 @@ pub(super) async fn answer(
     let is_many = is_sweep || !job.array.is_empty();
     let unknown = saves::of_unknown_origin(&job, &all, &fetched);
     if is_many && !unknown.is_empty() {
-        let request = WritersRequest { files: unknown, project: job.project.clone() };
+        let request = WritersRequest { files: unknown, project: String::new() };
         fetched.files.extend(origin::of_files(index, ValidJson(request)).await?.0.jobs);
     }
     for origin in BTreeSet::from_iter(fetched.files.values()) {

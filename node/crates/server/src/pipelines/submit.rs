@@ -177,7 +177,7 @@ pub(crate) async fn retry(
     let ((mut reusable, mut interrupted), unfinished) =
         blocking(move || Ok::<_, NodeError>((earlier_jobs(&handle, &read)?, read.unfinished(&handle)?))).await?;
     let (earlier, mut launch) = (stored.round.clone(), Launch::new(stored));
-    if request.definition.is_some() || !options.is_empty() {
+    if request.definition.is_some() || Options::is_change(&request.options) {
         // The next retry of its user would run these steps.
         crate::submission::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
     }
@@ -365,9 +365,14 @@ impl Launch {
             }
             let checked = checked_spec(node, caller, &request, &view, &names).await;
             let (_, mut spec) = checked.map_err(|error| in_step(&step.name, error))?;
+            let of_owner = saved.job.shell.first().filter(|shell| shell.user != spec.user).cloned();
             shells::settle_request(node, &mut spec, &mut saved.job)
                 .await
                 .map_err(|error| in_step(&step.name, error))?;
+            // After a colleague's retry, the user of the pipeline can still retry it with the first variables.
+            if let Some(shell) = of_owner {
+                saved.job.shell = vec![shell];
+            }
             saved.versions = by_hash(request.inputs, &spec);
             if !request.job_inputs.is_empty() {
                 saved.defined.get_or_insert_with(|| saved.job.clone());

@@ -85,7 +85,7 @@ pub(crate) async fn change(
         && ((settings.paused == Some(false) && (work.is_from_removed(&node)? || work.has_lost_token(&node)?))
             || (!only_pauses && work.exceeds_caller(&node)))
     {
-        work.fill(&mut settings);
+        work.hand_over(&mut settings);
     }
     let work = Work::check(&node, &caller, &settings, Some(&before.schedule.user)).await?;
     let work = work.map(|work| work.after(old_work.as_ref())).transpose()?;
@@ -187,7 +187,7 @@ pub(crate) async fn run(
             let message = format!("schedule {name} starts no run now: {}", describe::reason(&stored, &verdict));
             conflict(message, &format!("wait, or stop a run; see fnode schedule show {name}"))
         })?;
-    work::start_for(&node, &caller, &stored, &start).await?;
+    work::start_for(&node, &caller, &stored, &start, request.shell).await?;
     node.write_all(stored.record([start.row.clone()], &runs)).await?;
     blocking(move || describe::tick(&node, &stored, &start.row)).await.map(Json)
 }

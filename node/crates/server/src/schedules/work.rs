@@ -9,6 +9,7 @@ use api::job::JobStatus;
 use api::pipeline::{PipelineRequest, PipelineStatus};
 use api::schedule::ScheduleSettings;
 use api::submit::SubmitRequest;
+use api::submit::shell::ShellInfo;
 use daemon::versions::Polled;
 use daemon::{NodeError, NodeHandle};
 use proto::history::event::Event;
@@ -137,6 +138,19 @@ impl Work {
         }
     }
 
+    /// Like [`Self::fill`], for a caller who takes the work over. Its jobs also get the shell in `settings`.
+    pub(super) fn hand_over(&self, settings: &mut ScheduleSettings) {
+        if settings.job.is_some() || settings.pipeline.is_some() {
+            return;
+        }
+        self.fill(settings);
+        let steps =
+            settings.pipeline.iter_mut().flat_map(|pipeline| &mut pipeline.definition.steps).map(|step| &mut step.job);
+        for job in settings.job.iter_mut().chain(steps) {
+            job.shell.extend(settings.shell.clone());
+        }
+    }
+
     pub(super) fn is_from(&self, node: NodeId) -> bool {
         self.spec.origin.submitted_on.contains(&node)
     }
@@ -234,10 +248,11 @@ pub(super) async fn start_for(
     caller: &Caller,
     stored: &StoredSchedule,
     start: &Start,
+    shell: Option<ShellInfo>,
 ) -> Result<(), ApiError> {
-    let (work, mut settings) = (usable(node, stored).await?, ScheduleSettings::default());
+    let (work, mut settings) = (usable(node, stored).await?, ScheduleSettings { shell, ..ScheduleSettings::default() });
     if work.exceeds_caller(node) {
-        work.fill(&mut settings);
+        work.hand_over(&mut settings);
     }
     let own = Work::check(node, caller, &settings, Some(&stored.schedule.user)).await?;
     let own = own.map(|own| own.after(Some(&work))).transpose()?;

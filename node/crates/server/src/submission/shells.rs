@@ -24,7 +24,7 @@ pub(crate) async fn store(
     ValidJson(request): ValidJson<ShellRequest>,
 ) -> ApiResult<ShellInfo> {
     let user = match request.user.as_str() {
-        "" => acting_user::of_request(&caller).await?,
+        "" if request.is_change => acting_user::of_request(&caller).await?,
         named => acting_user::user(&caller, named).await?,
     };
     let owner = ShellOwner { user, token: token_without_secrets() };

@@ -143,7 +143,9 @@ pub(crate) async fn resume(
     let sweep = Sweep::find(&node, &id).await?;
     let is_paused = sweep.unfinished().any(|round| round.record.is_paused() && round.group.stop.is_none());
     let numbers = to_repeat(shared, &sweep, request.failed).await?;
-    if numbers.is_empty() && (!is_paused || !request.bundle.is_empty() || !request.options.is_empty()) {
+    if numbers.is_empty()
+        && (!is_paused || !request.bundle.is_empty() || api::options::Options::is_change(&request.options))
+    {
         let what = if request.failed { "stopped or failed" } else { "stopped" };
         let hint = match request.failed {
             _ if is_paused => "waiting trials cannot be changed, so resume it as it is, or first use: fnode sweep stop",

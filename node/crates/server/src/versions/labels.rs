@@ -9,7 +9,7 @@ use daemon::NodeHandle;
 use proto::version::series::lasting_name;
 use proto::version::{AssetKind, Reference, Selector};
 
-use super::names::{self, Named, Purpose};
+use super::names::{self, NamedAsset, Purpose};
 use crate::error::ApiError;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,8 +81,8 @@ fn stored(
     Reference { name, selector, .. }: &Reference,
 ) -> Result<Option<(String, Option<String>)>, ApiError> {
     match names::find(node, kind, project, name, Purpose::Read) {
-        Ok(Named::Series(found)) => Ok(Some((lasting_name(&found.0.key), found.1.lasting_label(selector)))),
-        Ok(Named::Registered(full)) => Ok(Some((full.to_string(), None))),
+        Ok(NamedAsset::Series(found)) => Ok(Some((lasting_name(&found.0.key), found.1.lasting_label(selector)))),
+        Ok(NamedAsset::Registered(full)) => Ok(Some((full.to_string(), None))),
         // The submission decides about these.
         Err(ApiError(error)) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Forbidden) => Ok(None),
         Err(error) => Err(error),

@@ -39,7 +39,7 @@ use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::ApiError;
 use crate::scope;
-use names::{Named, Purpose};
+use names::{NamedAsset, Purpose};
 
 /// Stands for the outputs of a job, which may not exist yet.
 const NO_FILES: proto::ContentId = proto::ContentId([0; 32]);
@@ -150,7 +150,7 @@ impl Found {
         reference: &Reference,
         purpose: Purpose,
     ) -> Result<Self, ApiError> {
-        let Named::Series(found) = names::find(node, kind, own, &reference.name, purpose)? else {
+        let NamedAsset::Series(found) = names::find(node, kind, own, &reference.name, purpose)? else {
             let message = format!("there is no {kind} {:?}", reference.name);
             return Err(ErrorBody::not_found(message, format!("see fnode {kind} list")).into());
         };

@@ -20,20 +20,26 @@ pub enum Purpose {
     Change,
 }
 
-pub enum Named {
+pub enum NamedAsset {
     Series(Box<(Series, History)>),
     /// A model in the registry of MLflow. A series with the same full name hides it.
     Registered(FullName),
 }
 
 /// What `text` means for a caller in the project `own`. It has no version, and the caller can read the result. Blocks.
-pub fn find(node: &NodeHandle, kind: AssetKind, own: &str, text: &str, purpose: Purpose) -> Result<Named, ApiError> {
+pub fn find(
+    node: &NodeHandle,
+    kind: AssetKind,
+    own: &str,
+    text: &str,
+    purpose: Purpose,
+) -> Result<NamedAsset, ApiError> {
     let noun = kind.to_string();
     if let Some(key) = text.strip_prefix('/') {
         let unknown = || refusal(kind, ScopeError::Unknown { noun, written: key.to_owned() });
         let found = with_key(node, kind, key)?.ok_or_else(unknown)?;
         rights::require(&found.0.asset.project, Level::Read)?;
-        return Ok(Named::Series(Box::new(found)));
+        return Ok(NamedAsset::Series(Box::new(found)));
     }
     let mut written = WrittenName::parse(&noun, text);
     // Up to 0.6.0, a bare name was a key. It stays one for a reader in no project, such as a plain HTTP request.
@@ -42,7 +48,7 @@ pub fn find(node: &NodeHandle, kind: AssetKind, own: &str, text: &str, purpose: 
         && purpose == Purpose::Read
         && let Some(found) = with_key(node, kind, text)?.filter(|it| rights::visible().allows(&it.0.asset.project))
     {
-        return Ok(Named::Series(Box::new(found)));
+        return Ok(NamedAsset::Series(Box::new(found)));
     }
     let all = series::named(node, kind, written.name)?;
     // `datasets/NAME` is a key of ML Lab, unless a project with that name has it.
@@ -52,7 +58,7 @@ pub fn find(node: &NodeHandle, kind: AssetKind, own: &str, text: &str, purpose: 
     let first = written.project.unwrap_or(own);
     if let Some(found) = in_project(node, kind, &all, first)? {
         rights::require(first, Level::Read)?;
-        return Ok(Named::Series(Box::new(found)));
+        return Ok(NamedAsset::Series(Box::new(found)));
     }
     written.project.map(|project| rights::require(project, Level::Read)).transpose()?;
 
@@ -70,7 +76,7 @@ pub fn find(node: &NodeHandle, kind: AssetKind, own: &str, text: &str, purpose: 
         Purpose::Change => written.to_change(own, &holders),
     };
     let full = found.map_err(|error| refusal(kind, error))?;
-    Ok(others.remove(&full.project).map_or(Named::Registered(full), |found| Named::Series(Box::new(found))))
+    Ok(others.remove(&full.project).map_or(NamedAsset::Registered(full), |found| NamedAsset::Series(Box::new(found))))
 }
 
 /// Like [`find`], for a name that `fnode model add` or `fnode dataset add` has made. Blocks.
@@ -81,8 +87,8 @@ pub fn find_series(
     text: &str,
 ) -> Result<Option<(Series, History)>, ApiError> {
     match find(node, kind, own, text, Purpose::Read)? {
-        Named::Series(found) => Ok(Some(*found)),
-        Named::Registered(_) => Ok(None),
+        NamedAsset::Series(found) => Ok(Some(*found)),
+        NamedAsset::Registered(_) => Ok(None),
     }
 }
 

@@ -8,7 +8,7 @@ use proto::scope::FullName;
 use proto::version::series::{self, bare_name};
 use proto::version::{AssetKind, Reference, Selector, check_name};
 
-use super::names::{self, Named, Purpose};
+use super::names::{self, NamedAsset, Purpose};
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 use crate::mlflow::catalog::{self, LABEL_PREFIX, RegisteredModel};
@@ -94,8 +94,8 @@ fn resolve(node: &NodeHandle, own: &str, text: &str) -> Result<Option<Registered
         (Some(_), _) => name,
         (None, Some(_)) => name_of_input(node, name.trim_start_matches('/'))?,
         (None, None) => match names::find(node, AssetKind::Model, own, &name, Purpose::Read) {
-            Ok(Named::Registered(full)) => full.to_string(),
-            Ok(Named::Series(_)) => return Ok(None),
+            Ok(NamedAsset::Registered(full)) => full.to_string(),
+            Ok(NamedAsset::Series(_)) => return Ok(None),
             Err(ApiError(error)) if error.code == ErrorCode::NotFound => return Ok(None),
             Err(error) => return Err(error),
         },

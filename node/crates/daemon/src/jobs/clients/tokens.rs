@@ -34,14 +34,19 @@ impl JobTokens {
         }
     }
 
+    /// The id of the job, a dot and a signature.
+    pub(crate) fn of_job(&self, job: JobId) -> String {
+        let job = job.to_string();
+        [&job, ".", &self.sign(&job).to_hex()].concat()
+    }
+
     /// Adds the variables that MLflow and programs for ML Lab read, unless the user has set them. MLflow gets no token
     /// if the user has chosen a tracking server.
     pub(crate) fn add_variables(&self, job: JobId, project: &str, env: &mut BTreeMap<String, String>) {
         if let Some(gateway) = *spawn::lock(&self.gateway) {
             env.insert("FNODE_OPENAI_URL".to_owned(), format!("http://{gateway}/v1"));
         }
-        let job = job.to_string();
-        let token = [&job, ".", &self.sign(&job).to_hex()].concat();
+        let token = self.of_job(job);
         let (uri, token) = (self.uri.as_str(), token.as_str());
         let mlflow =
             (!env.contains_key(URI_VARIABLE)).then_some([(URI_VARIABLE, uri), ("MLFLOW_TRACKING_TOKEN", token)]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::private::credential::credential_in;
+use proto::private::credential::{credential_in, may_name_credential};
 
 /// Variables of the daemon that jobs inherit.
 const NAMES: [&str; 27] = [
@@ -50,6 +50,6 @@ pub(crate) fn variables(configured: &BTreeMap<String, String>) -> BTreeMap<Strin
 }
 
 fn is_inherited(name: &str, value: &str) -> bool {
-    NAMES.contains(&name)
-        || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && credential_in(name, value).is_none())
+    let is_of_owner = may_name_credential(name) || credential_in(name, value).is_some();
+    NAMES.contains(&name) || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !is_of_owner)
 }

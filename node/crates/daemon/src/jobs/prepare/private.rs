@@ -9,9 +9,10 @@ use proto::private::machine::is_of_machine;
 use proto::private::mask::Masks;
 use proto::private::secret::{NamedSecret, SecretOwner};
 use proto::private::shell::{SET_BY_NODE, Shell, ShellRef, Variables, mark_of};
+use proto::workspace::WorkspaceOrigin;
 
 use crate::error::{NodeError, system};
-use crate::jobs::attempt::layout::work_dir;
+use crate::jobs::attempt::layout::{checkpoint_dir, work_dir};
 use crate::jobs::attempt::masks;
 use crate::jobs::{Jobs, LocalAttempt};
 
@@ -34,10 +35,12 @@ impl JobValues {
             Some(reference) => Some(shell(jobs, &run.spec, reference).await?),
             None => None,
         };
+        let token = jobs.programs.tokens.of_job(run.attempt.job);
         let of_shell = shell.iter().flat_map(|shell| shell.values.iter().filter(|it| !shell.shown.contains(it.0)));
         let credentials = of_shell.filter_map(|(name, value)| credential_in(name, value));
         let of_secrets = secrets.iter().flat_map(|(name, value)| [Some(value.as_str()), credential_in(name, value)]);
-        let all = Masks::new(of_secrets.flatten().chain(credentials));
+        let signature = token.rsplit('.').take(1);
+        let all = Masks::new(of_secrets.flatten().chain(credentials).chain(signature));
         masks::store(&run.context.home, run.attempt, &all, !secrets.is_empty()).map_err(|error| system(&error))?;
         Ok(Self { secrets, shell })
     }
@@ -46,22 +49,23 @@ impl JobValues {
     /// the node has `chosen` for this job. Nothing may store its specification.
     pub(crate) fn given_to(&self, run: &LocalAttempt, chosen: &Variables) -> LocalAttempt {
         let Some(shell) = &self.shell else { return run.clone() };
-        let directory = work_dir(&run.context.home, run).display().to_string();
-        let mut of_shell = Vec::new();
-        let mut given = run.with_spec(|spec| {
-            for (name, value) in shell.for_job(&directory) {
-                match spec.env.get_mut(&name) {
-                    // Foundations only adds the job's directory.
-                    Some(given) if name == IMPORT_PATH && given == "." => *given = format!("{value}:."),
-                    Some(_) => {}
-                    None if chosen.contains_key(&name) => {}
-                    None => {
-                        of_shell.push(name.clone());
-                        spec.env.insert(name, value);
-                    }
+        let home = &run.context.home;
+        let is_workspace = WorkspaceOrigin::of(&run.spec).is_some();
+        let directory = if is_workspace { checkpoint_dir(home, run) } else { work_dir(home, run) };
+        let (mut env, mut of_shell) = (run.spec.env.clone(), Vec::new());
+        for (name, value) in shell.for_job(&directory.display().to_string()) {
+            match env.get_mut(&name) {
+                // Foundations only adds the job's directory.
+                Some(given) if name == IMPORT_PATH && given == "." => *given = format!("{value}:."),
+                Some(_) => {}
+                None if chosen.contains_key(&name) => {}
+                None => {
+                    of_shell.push(name.clone());
+                    env.insert(name, value);
                 }
             }
-        });
+        }
+        let mut given = run.with_spec(|spec| spec.env = env);
         given.of_shell = of_shell.into();
         given
     }

@@ -280,7 +280,7 @@ pub(super) async fn outputs_for(
 ) -> Result<Option<ContentId>, StartFailure> {
     let Some(id) = outputs(record) else { return Ok(None) };
     let spec = jobs.group(source.group).map_err(|_| NOT_YET)?.and_then(|group| group.submitted).map(|it| it.spec);
-    let Some(spec) = spec.filter(|spec| private_files::has_given_outputs(spec)) else { return Ok(Some(id)) };
+    let Some(spec) = spec else { return Ok(Some(id)) };
     if spec.user == user && spec.options.cache.is_none() {
         return Ok(Some(id));
     }

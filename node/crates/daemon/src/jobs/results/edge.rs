@@ -148,11 +148,14 @@ pub(crate) fn with_modes(
     with_text(run, &outputs, MODES_FILE, &proto::version::to_text(&modes))
 }
 
-/// Lists the private files that the `outputs` have only because they lie in the checkpoint directory. Blocks.
+/// Lists the submitted private files that the `outputs` have, for example in the checkpoint directory. Blocks.
 pub(crate) fn with_private_files(run: &LocalAttempt, outputs: Manifest) -> Result<Manifest, BlobError> {
-    let found = run.spec.options.checkpoint.as_ref().and_then(|_| submitted_private_files(run));
-    let Some((submitted, given)) = found else { return Ok(outputs) };
-    let private = given.unchanged_in(&submitted, &outputs, |path| run.spec.options.is_saved(path));
+    if outputs.files.is_empty() {
+        return Ok(outputs);
+    }
+    let Some((submitted, given)) = submitted_private_files(run) else { return Ok(outputs) };
+    // A colleague who gets the result from the cache must get all that the job has made.
+    let private = given.kept_in(&submitted, &outputs, run.spec.options.cache.is_none());
     if private.is_empty() {
         return Ok(outputs);
     }

@@ -29,7 +29,7 @@ use exec::process;
 use exec::protocol::ProcessId;
 use local::selection::shared;
 use metrics::last_exit;
-use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
+use proto::directory::private::{PRIVATE_FILE, PrivateFiles, may_be_edited_credential};
 use proto::model::codec;
 
 /// Name of the script's pipe. It is beside its track file.
@@ -180,6 +180,7 @@ fn private_files(directory: &Path, archived: &Archived, started_ns: i64) -> Resu
     let mut is_shared = blobs::file_matcher(&patterns, start);
     let mut written = HashSet::new();
     for (path, written_ns) in &archived.entries {
+        // A time does not tell who has written a file, and a user may edit `.env` while the script runs.
         if *written_ns >= started_ns && !may_be_edited_credential(path) {
             written.insert(path.as_str());
         }
@@ -188,11 +189,6 @@ fn private_files(directory: &Path, archived: &Archived, started_ns: i64) -> Resu
     let tracked = if has_ignored { shared::tracked_despite_patterns(directory) } else { BTreeSet::new() };
     let paths = archived.entries.iter().map(|(path, _)| path.as_str());
     Ok(archived.privacy.list(paths, &tracked, |path| written.contains(path) || is_shared(path)))
-}
-
-/// A time does not tell who has written a file, and a user may edit `.env` while the script runs.
-fn may_be_edited_credential(path: &str) -> bool {
-    path.split('/').any(|name| name.starts_with('.') || name.ends_with(".env"))
 }
 
 /// A time in nanoseconds since 1970 that is at most one tick of the kernel after the start of `process`, and never before.
