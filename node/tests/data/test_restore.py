@@ -127,7 +127,7 @@ class Restore(DataCase):
                 (["dataset project/rows@v1: rows.txt", *of_job, f"secret TOKEN@{getpass.getuser()}"], 3),
             )
         self.lab.start("new", join=False)
-        self.lab.run("new", "model", "get", "net", "--to", self.lab.base / "net")
+        self.lab.run("new", "model", "get", "project/net", "--to", self.lab.base / "net")
 
     def test_a_backup_takes_a_good_copy_or_says_that_there_is_none(self):
         self.lab.start("b")
@@ -188,7 +188,7 @@ class Restore(DataCase):
             "--stop",
             "true",
         )
-        self.ok("backup", self.place)
+        self.ok("backup", self.place, "--secrets")
         self.assertRegex(self.ok("restore", self.place, "--check"), "schedules fire.*\n  yearly\n.*pools.*\n  cloud\n")
         for state, options in (("active", []), ("paused", ["--paused"])):
             found = self.lab.json(state, "restore", self.place, *options)

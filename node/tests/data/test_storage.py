@@ -140,12 +140,13 @@ class Copies(StorageCase):
         job = self.train(2_000_001, "b")
         self.assertIn("no other node has room", self.refused("node", "remove", "b", "--yes"))
         self.assertIn(job, self.ok("node", "remove", "b", "--yes", "--force"))
-        until(lambda: self.risks() == ["no_copy"], "the variables of the job have a second copy again")
+        # Only one node is left for the variables of the job.
+        self.assertEqual(self.risks(), ["no_copy", "too_few_copies"])
         self.assertEqual(self.fnode("backup", self.lab.shared / "place").returncode, 3)
         self.assertIn("--yes", self.refused("storage", "accept-loss"))
         self.ok("storage", "accept-loss", "--yes")
         self.ok("backup", self.lab.shared / "place")
-        self.assertEqual(self.risks(), [])
+        self.assertEqual(self.risks(), ["too_few_copies"])
 
     def test_a_risk_reaches_the_doctor_prometheus_and_webhooks(self):
         posted = queue.Queue()

@@ -169,7 +169,7 @@ class TwoNodes(Lab):
             ("PATCH", "/users/eve", {"weight": 2}, "admin"),
             ("POST", "/tokens", {"project": "secret"}, "admin ada bob"),
             ("POST", "/tokens", {"user": "cy"}, "admin cy"),
-            ("GET", "/secrets", None, everybody),
+            ("GET", "/secrets", None, everybody.replace("reads", "")),
         ]
         for method, path, body, allowed in table:
             found = {who: self.send(method, path, body, who=who, node="two")[0] for who in everybody.split()}

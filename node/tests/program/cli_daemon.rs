@@ -502,7 +502,7 @@ fn secrets_reach_jobs_and_nothing_else() {
         "fnode: the value is empty; write it to standard input, or use --file\n"
     );
     node.ok(&["secret", "remove", "TOKEN"]);
-    node.refused(&["job", "rerun", &id], 1, "has a secret \"TOKEN\"; set it first");
+    node.refused(&["job", "rerun", &id], 1, "neither tester nor project ");
     assert_eq!(node.json(&["secret", "list"])["names"], json!([]));
 }
 

@@ -306,7 +306,8 @@ fn the_files_of_a_job_of_root_are_closed_to_other_users() {
 #[test]
 fn the_mlflow_token_in_the_log_of_a_job_is_useless_for_other_users() {
     let Some(node) = started() else { return };
-    let token = printed_by_running_job(&node, "ada", "$MLFLOW_TRACKING_TOKEN");
+    // The log masks the token, unless it has another form.
+    let token = printed_by_running_job(&node, "ada", "$(echo $MLFLOW_TRACKING_TOKEN | tr a-f A-F)").to_lowercase();
     let port = node.api()["addr"].as_str().unwrap().replace(':', "/");
     let request = format!(
         "GET /api/2.0/mlflow/experiments/search HTTP/1.1\\r\\nHost: localhost\\r\\nAuthorization: Bearer {token}\\r\\n\\r\\n"

@@ -155,7 +155,7 @@ class Colleagues(unittest.TestCase):
         def step(user, *words, **shell):
             variables = {"FNODE_TOKEN": self.tokens[user], **shell}
             self.lab.call("a", "pipeline", *words, "--wait", variables=variables, cwd=self.project)
-            return self.call(user, "logs", json.loads(self.call(user, "--json", "jobs", "--mine"))["jobs"][0]["id"])
+            return self.call(user, "logs", "steps/show")
 
         self.assertEqual(step("bob", "run", "steps.yaml", "--name=steps", RATE="first"), "first\n")
         self.assertEqual(step("ada", "retry", "steps", RATE="of-ada"), "of-ada\n")

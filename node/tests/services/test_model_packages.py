@@ -236,7 +236,7 @@ class Packages(Jobs):
         self.assertEqual(models.version("train/train.package-model").job, job)
         self.assertEqual(self.run_in("use", USE.format(job=job)), ["[30.0]", "[40.0] 2", "[16.0] 2", "[30.0]"])
         for project in "train", "use":
-            self.assertEqual(len(models.versions(f"{project}/train.package-preprocessor")), 1)
+            self.assertEqual(len(models.versions(f"{project}/{project}.package-preprocessor")), 1)
 
     def test_cached_and_parallel_stages_give_each_job_its_package(self):
         self.write("train/steps/estimators.py", ESTIMATORS)

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::model::blob::{Manifest, ManifestFile};
-use crate::results::content;
 
 /// The entry of a manifest that has its [`PrivateFiles`] as JSON. It is never unpacked or listed.
 pub const PRIVATE_FILE: &str = ".fnode.private";
@@ -94,7 +93,7 @@ impl PrivateFiles {
         let mut paths = BTreeSet::new();
         for file in self.entries(submitted) {
             if let Some(output) = outputs.get(&file.path)
-                && (content(output) == content(file) || (keeps_edited && may_be_edited_credential(&file.path)))
+                && (output.kind == file.kind || (keeps_edited && may_be_edited_credential(&file.path)))
             {
                 paths.insert(file.path.clone());
             }

@@ -1,7 +1,6 @@
 //! The project that a command means. `node/sdk/foundations/_project.py` has the same rule for laptops and scripts, and
 //! `node/tests/people/test_finding.py` compares the answers of both.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -61,7 +60,7 @@ pub fn for_work(given: Option<&str>, files: Option<&Path>) -> Result<String, Cli
     for_files(given, files, None)
 }
 
-/// Like [`for_work`] without files, for a version whose `data` may lie in the clone of a closed project.
+/// Like [`for_work`] without files, for a version. Outside of git, the repository of its `data` counts.
 pub(crate) fn for_data(given: Option<&str>, data: &Path) -> Result<String, CliError> {
     for_files(given, None, data.canonicalize().ok())
 }
@@ -79,10 +78,8 @@ fn for_files(given: Option<&str>, files: Option<&Path>, data: Option<PathBuf>) -
         // Whoever adds a dataset to `clinic` from some repository does not say that this is the repository of `clinic`.
         let is_unrelated = source == ProjectSource::Job || source == ProjectSource::Option && files.is_none();
         let repository = Repository::around(&full).filter(|_| !is_unrelated);
-        let of_data = data.filter(|_| !source.is_chosen()).and_then(|data| Repository::around(&data));
-        let marks = repository.iter().chain(&of_data).flat_map(|repository| repository.marks(source.is_chosen()));
-        let mut seen = BTreeSet::new();
-        let marks = Vec::from_iter(marks.filter(|mark| seen.insert(mark.clone()))).join("\n");
+        let of_data = || Repository::around(&data.filter(|_| !source.is_chosen())?);
+        let marks = repository.or_else(of_data).map(|it| it.marks(source.is_chosen()).join("\n")).unwrap_or_default();
         query(&[("destination", name.as_str()), ("source", source.as_str()), ("repository", &marks)])
             .replacen('?', "&", 1)
     });

@@ -93,7 +93,7 @@ def encode_line(*values: str) -> bytes:
     """A line from the JSON text of its values. Characters that are not valid Unicode are replaced."""
     line = "[" + ",".join(values) + "]\n"
     # All readers of a job see its parameters, its tags and its exception.
-    if values[0] in ('"p"', '"h"', '"i"', '"t"', '"e"'):
+    if values[0] in ('"p"', '"h"', '"P"', '"t"', '"e"'):
         from .._secrets import masked
 
         line = masked(line)
