@@ -150,12 +150,12 @@ class Colleagues(unittest.TestCase):
     def test_a_colleague_runs_a_schedule_or_retries_a_pipeline_with_own_variables(self):
         self.lab.run("a", "project", "member", "add", "mnist", "ada", "--level", "admin")
         self.lab.run("a", "project", "member", "add", "mnist", "bob", "--level", "write")
-        (self.project / "steps.yaml").write_text("steps:\n  show: {command: 'echo $RATE; exit 1'}")
+        (self.project / "steps.yaml").write_text("steps:\n  show: {command: [sh, -c, 'printenv RATE; exit 1']}")
 
         def step(user, *words, **shell):
             variables = {"FNODE_TOKEN": self.tokens[user], **shell}
             self.lab.call("a", "pipeline", *words, "--wait", variables=variables, cwd=self.project)
-            return self.call(user, "logs", "steps/show")
+            return self.call(user, "logs", "steps.show")
 
         self.assertEqual(step("bob", "run", "steps.yaml", "--name=steps", RATE="first"), "first\n")
         self.assertEqual(step("ada", "retry", "steps", RATE="of-ada"), "of-ada\n")
