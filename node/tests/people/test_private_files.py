@@ -121,6 +121,7 @@ class PrivateFiles(unittest.TestCase):
     def test_work_that_a_job_submits_keeps_its_private_files(self):
         self.ada.write("vision/src/.env", "KEY=of-ada\n")
         self.ada.write("vision/src/main.sh", "")
+        (self.project / "src/rows").symlink_to("../data/rows.csv")
         self.submit(self.ada, "--cpus=0.1", "--", "sh", "-c", "$FNODE_BIN submit src --name child --wait -- true")
         self.assertEqual(self.listed(self.bob, self.ada.json("job", "show", "child")["id"]), ["main.sh"])
 
@@ -131,6 +132,19 @@ class PrivateFiles(unittest.TestCase):
             (self.project / target.partition("/")[2]).symlink_to("../" + target)
             self.ada.write(target, "some text")
         self.assertEqual(self.listed(self.bob, self.train(self.ada)), [".gitignore", "count", "notes", "train.sh"])
+
+    def test_a_pattern_with_an_exclamation_mark_wins_in_any_order(self):
+        self.ada.write("vision/fnode.toml", 'shared = ["!.env", "!*.sh", "*"]\n')
+        expected = [".gitignore", "count", "data/rows.csv", "fnode.toml"]
+        self.assertEqual(self.listed(self.bob, self.train(self.ada)), expected)
+
+    def test_the_project_file_marks_the_top_outside_of_git(self):
+        self.ada.write("vision/fnode.toml", 'project = "vision"\n')
+        self.ada.write("vision/src/.env", "KEY=of-ada\n")
+        self.ada.write("vision/src/main.sh", "")
+        job = self.ada.json("submit", "vision/src", "--wait", "--", "true")
+        self.assertEqual(self.listed(self.bob, job["id"]), ["main.sh"])
+        self.assertIn("belongs to the project vision", self.ada.refused("dataset", "add", "rows", "vision/data"))
 
     def test_the_hidden_files_of_a_home_are_private(self):
         self.ada.write(".bashrc", "export KEY=of-ada")

@@ -23,7 +23,7 @@ def fail():
     raise ValueError(os.environ["HF_TOKEN"])
 
 if __name__ == "__main__":
-    foundations.log_params({"hub": {"token": os.environ["HF_TOKEN"]}})
+    foundations.log_params({"hub": {"token": os.environ["HF_TOKEN"]}, "api_key": "of-a-file".upper()})
     foundations.set_tag("login", os.environ["HF_TOKEN"])
     with foundations.Executor() as executor:
         executor.submit(fail).exception()
@@ -177,6 +177,7 @@ class Colleagues(unittest.TestCase):
         jobs = json.loads(self.call("bob", "--json", "jobs"))["jobs"]
         self.assertEqual(len(jobs), 2)
         for job in jobs:
-            self.assertIn("*" * 13, self.call("bob", "job", "show", job["id"]))
+            shown = self.call("bob", "job", "show", job["id"])
+            self.assertTrue("*" * 13 in shown and "OF-A-FILE" not in shown, shown)
         for part in "store", "blobs":
             self.assertEqual(files_with(self.lab.home("a") / part, b"hf_madeUp0123"), [])

@@ -27,7 +27,7 @@ pub use directories::git_ignored::GitVariables;
 pub use directories::ignore_files::is_ignored;
 pub use directories::manifests::{DATA_FILES_MAX, VERSION_FILES_MAX, fits_version, is_small_enough};
 pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped, modes_of_job};
-pub use directories::private_files::{DiskPrivacy, file_matcher, private_file_sources, tells_private_files};
+pub use directories::private_files::{DiskPrivacy, SharedPatterns, private_file_sources, tells_private_files};
 pub use directories::scan::PackProgress;
 pub use directories::survey::{DirSurvey, survey, survey_data};
 pub use directories::times::{Checkout, is_compiled, time_of_content};

@@ -73,6 +73,13 @@ fn for_files(given: Option<&str>, files: Option<&Path>, data: Option<PathBuf>) -
         let what = format!("the name of {} cannot be used for a project", dir.display());
         return Err(CliError::usage(what, "choose a name with --project NAME"));
     }
+    if let Some(data) = data.as_deref().filter(|_| !source.is_chosen())
+        && let Some(declared) = local::project_file::read(data).map_err(CliError::Wrong)?.project
+        && declared != name
+    {
+        let what = format!("{} belongs to the project {declared}, but this directory to {name}", data.display());
+        return Err(CliError::usage(what, "choose one with --project NAME"));
+    }
     // A command passes the name that it has found on as an option, so only its first question counts.
     DESTINATION.get_or_init(|| {
         // Whoever adds a dataset to `clinic` from some repository does not say that this is the repository of `clinic`.

@@ -31,7 +31,8 @@ class GitPatterns:
     """The patterns that git applies below `root`, also if that is in no repository."""
 
     def __init__(self, root: str) -> None:
-        self._top = pathlib.Path(_project_file.top_of_repository(root) or root)
+        of_project = os.path.dirname(_project_file.find(root) or "")
+        self._top = pathlib.Path(_project_file.top_of_repository(root) or of_project or root)
         self._start = _path_below(str(self._top), root)
         # For each directory: its beginning that is ignored, and the patterns that hold in it.
         self._directories: dict[str, tuple[str, list[ignore.Patterns]]] = {}
@@ -95,7 +96,7 @@ def find(root: str, modes: Mapping[str, int | None], empty_directories: set[str]
     git = GitPatterns(root)
     ignored = {path for path in modes if git.ignored_part(path, path in empty_directories)}
     tracked = _tracked_despite_patterns(root) if ignored else set()
-    is_shared = _shared_files(root)
+    opens, closes = _named_by_shared(root, closing=False), _named_by_shared(root, closing=True)
     is_home = os.path.realpath(root) == os.path.realpath(os.path.expanduser("~"))
     linked = LinkedFiles(root)
     directory_modes: dict[str, int] = {}
@@ -114,8 +115,10 @@ def find(root: str, modes: Mapping[str, int | None], empty_directories: set[str]
             if not _is_usual(of_directory) and (not of_directory & 0o001 or git.ignored_part(directory, True)):
                 own_modes[directory] = of_directory
         is_closed = is_closed or (is_home and path.startswith(".")) or (mode is not None and linked.is_private(path))
-        if is_closed or path in ignored:
-            found[path] = Privacy((is_closed or path not in tracked) and not is_shared(path), own_modes)
+        if closes(path):
+            found[path] = Privacy(True, own_modes)
+        elif is_closed or path in ignored:
+            found[path] = Privacy((is_closed or path not in tracked) and not opens(path), own_modes)
     return found
 
 
@@ -141,21 +144,20 @@ def _is_usual(mode: int) -> bool:
     return mode & 0o755 in (0o644, 0o755)
 
 
-def _shared_files(root: str) -> Callable[[str], bool]:
-    """Tells whether `shared` in ``fnode.toml`` opens a file."""
-    lines = _project_file.read(root)["shared"]
+def _named_by_shared(root: str, closing: bool) -> Callable[[str], bool]:
+    """Tells whether `shared` in ``fnode.toml`` names a file: in its patterns with ``!``, or in the others."""
+    lines = [line[closing:] for line in _project_file.read(root)["shared"] if line.startswith("!") == closing]
     if not lines:
         return lambda path: False
     start = _path_below(os.path.dirname(_project_file.find(root) or ""), root)
     patterns = _patterns("", lines)
 
-    def is_shared(path: str) -> bool:
+    def is_named(path: str) -> bool:
         verdicts = [patterns.includes(above, True) for above in directories_above(start + path)]
-        verdicts.append(patterns.includes(start + path, False))
-        # A line without `!` excludes in `.gitignore`, and opens here.
-        return False in verdicts and True not in verdicts
+        # A line excludes in `.gitignore`.
+        return False in [*verdicts, patterns.includes(start + path, False)]
 
-    return is_shared
+    return is_named
 
 
 def _tracked_despite_patterns(root: str) -> set[str]:

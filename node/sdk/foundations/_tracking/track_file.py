@@ -94,8 +94,13 @@ def encode_line(*values: str) -> bytes:
     line = "[" + ",".join(values) + "]\n"
     # All readers of a job see its parameters, its tags and its exception.
     if values[0] in ('"p"', '"h"', '"P"', '"t"', '"e"'):
-        from .._secrets import masked
+        from .._secrets import credential_in, masked
 
+        is_named_text = values[0] != '"e"' and len(values) > 2 and values[2].startswith('"')
+        credential = credential_in(values[1].rpartition(".")[2], values[2][1:-1]) if is_named_text else None
+        if credential:
+            value = '"' + values[2][1:-1].replace(credential, "*" * len(credential)) + '"'
+            line = "[" + ",".join([*values[:2], value, *values[3:]]) + "]\n"
         line = masked(line)
     return line.encode("utf-8", "replace")
 

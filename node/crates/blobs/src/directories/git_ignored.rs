@@ -107,7 +107,8 @@ pub(super) fn on_disk<'a>(
     user: &GitVariables,
     entries: impl Iterator<Item = (&'a str, bool)>,
 ) -> PrivateFiles {
-    let top = root.ancestors().find(|dir| dir.join(".git").exists()).unwrap_or(root);
+    let nearest_with = |name: &str| root.ancestors().find(|dir| dir.join(name).exists());
+    let top = nearest_with(".git").or_else(|| nearest_with("fnode.toml")).unwrap_or(root);
     let start = root.strip_prefix(top).map(path_text).unwrap_or_default();
     let start = if start.is_empty() { start } else { start + "/" };
     matching(entries, &start, |directory| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use ignore::Match;
+use ignore::gitignore::Gitignore;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles, has_git_login, is_closed, is_git_config, is_usual_mode};
 use proto::model::blob::{FileKind, os_path, path_text};
 use proto::model::codec;
@@ -152,19 +152,43 @@ fn parent(path: &str) -> Option<&str> {
     path.rsplit_once('/').map(|(directory, _)| directory)
 }
 
-/// Tells whether `patterns` in the syntax of `.gitignore` match a file. They hold for a directory in which the files
-/// have `start` before their paths, such as `""` or `"src/"`.
-pub fn file_matcher(patterns: &[String], start: String) -> impl FnMut(&str) -> bool + use<> {
-    let patterns = git_ignored::parse(&patterns.join("\n"));
-    move |path| {
+/// The patterns of `shared` in `fnode.toml`, in the syntax of `.gitignore`. One with `!` wins, whatever their order is.
+pub struct SharedPatterns {
+    opening: Gitignore,
+    closing: Gitignore,
+    start: String,
+}
+
+impl SharedPatterns {
+    /// They hold for a directory in which the files have `start` before their paths, such as `""` or `"src/"`.
+    #[must_use]
+    pub fn new(patterns: &[String], start: String) -> Self {
+        let opening = Vec::from_iter(patterns.iter().map(String::as_str).filter(|it| !it.starts_with('!')));
+        let closing = Vec::from_iter(patterns.iter().filter_map(|pattern| pattern.strip_prefix('!')));
+        Self {
+            opening: git_ignored::parse(&opening.join("\n")),
+            closing: git_ignored::parse(&closing.join("\n")),
+            start,
+        }
+    }
+
+    #[must_use]
+    pub fn opens(&self, path: &str) -> bool {
+        self.matches(&self.opening, path) && !self.closes(path)
+    }
+
+    #[must_use]
+    pub fn closes(&self, path: &str) -> bool {
+        self.matches(&self.closing, path)
+    }
+
+    fn matches(&self, patterns: &Gitignore, path: &str) -> bool {
         if patterns.is_empty() {
             return false;
         }
-        // With `["*", "!keys/"]`, the files in `keys` do not match, although `*` fits their names.
-        let whole = format!("{start}{path}");
-        let parts = std::iter::successors(Some(whole.as_str()), |path| parent(path)).enumerate();
-        let found = Vec::from_iter(parts.map(|(up, part)| patterns.matched(os_path(part), up > 0)));
-        found.iter().any(Match::is_ignore) && !found.iter().any(Match::is_whitelist)
+        let whole = format!("{}{path}", self.start);
+        let mut parts = std::iter::successors(Some(whole.as_str()), |path| parent(path)).enumerate();
+        parts.any(|(up, part)| patterns.matched(os_path(part), up > 0).is_ignore())
     }
 }
 

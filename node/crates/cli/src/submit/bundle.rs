@@ -17,7 +17,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use local::selection::shared;
 use proto::directory::ORDER_FILE;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
-use proto::model::blob::{FileKind, path_text};
+use proto::model::blob::{FileKind, os_path, path_text};
 use proto::model::codec;
 use proto::{ContentId, Manifest, ManifestFile};
 
@@ -101,6 +101,10 @@ impl Directories {
             surveyed => surveyed?,
         };
         keep_private_of_job(client, &mut surveyed).await?;
+        let (patterns, start) = shared::patterns(&surveyed.dir).map_err(CliError::Wrong)?;
+        let patterns = blobs::SharedPatterns::new(&patterns, start);
+        let paths = surveyed.manifest.files.iter().map(|file| &file.path);
+        surveyed.privacy.add_private(paths.filter(|path| patterns.closes(path)).cloned());
         let has_ignored = surveyed.privacy.has_ignored();
         let tracked = if has_ignored { shared::tracked_despite_patterns(&surveyed.dir) } else { BTreeSet::new() };
         let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
@@ -111,14 +115,18 @@ impl Directories {
 /// A job that submits its own directory passes its private files on as such. It lacks the settings of its user's git.
 async fn keep_private_of_job(client: &mut Client, surveyed: &mut DirSurvey) -> Result<(), CliError> {
     let top = std::env::var_os("FNODE_JOB_DIR").and_then(|dir| Path::new(&dir).canonicalize().ok());
-    let start = top.and_then(|top| Some(path_text(surveyed.dir.strip_prefix(top).ok()?)));
-    let (Ok(job), Some(start)) = (std::env::var("FNODE_JOB_ID"), start) else { return Ok(()) };
+    let top = top.filter(|top| surveyed.dir.starts_with(top));
+    let (Ok(job), Some(top)) = (std::env::var("FNODE_JOB_ID"), top) else { return Ok(()) };
     let list = match client.get_bytes(&format!("/jobs/{}/bundle/{PRIVATE_FILE}", segment(&job))).await {
         Ok(text) => serde_json::from_slice::<PrivateFiles>(&text).unwrap_or_default(),
         Err(error) if error.has_code(ErrorCode::NotFound) => return Ok(()),
         Err(error) => return Err(error),
     };
-    let is_private = |path: &&String| list.contains(format!("{start}/{path}").trim_start_matches('/'));
+    let is_listed = |place: &Path| place.strip_prefix(&top).is_ok_and(|path| list.contains(&path_text(path)));
+    let is_private = |path: &&String| {
+        let place = surveyed.dir.join(os_path(path));
+        is_listed(&place) || place.canonicalize().is_ok_and(|target| is_listed(&target))
+    };
     surveyed.privacy.add_private(surveyed.manifest.files.iter().map(|file| &file.path).filter(is_private).cloned());
     Ok(())
 }
@@ -190,7 +198,8 @@ fn private_files(
     let DirSurvey { dir, privacy, .. } = surveyed;
     let (patterns, start) = shared::patterns(dir).map_err(CliError::Wrong)?;
     let paths = files.files.iter().map(|file| file.path.as_str());
-    Ok(privacy.list(paths, tracked, blobs::file_matcher(&patterns, start)))
+    let patterns = blobs::SharedPatterns::new(&patterns, start);
+    Ok(privacy.list(paths, tracked, |path| patterns.opens(path)))
 }
 
 struct Bundle {

@@ -159,7 +159,7 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
     std::fs::write(&list_file, "")?;
     let noted = std::fs::read_to_string(job_dir.with_file_name(GIT_VARIABLES)).ok();
     let user = noted.and_then(|text| codec::from_text(&text)).unwrap_or_else(GitVariables::of_this_process);
-    let archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES, &user)?;
+    let mut archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES, &user)?;
     if archived.left_out > 0 {
         println!(
             "fnode: {} files in {} are not stored, because they are too large or cannot be read",
@@ -167,7 +167,7 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
             directory.display()
         );
     }
-    match private_files(directory, &archived, started_ns)? {
+    match private_files(directory, &mut archived, started_ns)? {
         Some(list) => std::fs::write(list_file, codec::to_text(&list))?,
         None => std::fs::remove_file(list_file)?,
     }
@@ -175,20 +175,21 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
 }
 
 /// What the script has written is a result, and as readable as that of any job.
-fn private_files(directory: &Path, archived: &Archived, started_ns: i64) -> Result<Option<PrivateFiles>, String> {
+fn private_files(directory: &Path, archived: &mut Archived, started_ns: i64) -> Result<Option<PrivateFiles>, String> {
     let (patterns, start) = shared::patterns(directory)?;
-    let mut is_shared = blobs::file_matcher(&patterns, start);
+    let shared = blobs::SharedPatterns::new(&patterns, start);
+    archived.privacy.add_private(archived.entries.iter().map(|it| &it.0).filter(|path| shared.closes(path)).cloned());
     let mut written = HashSet::new();
     for (path, written_ns) in &archived.entries {
         // A time does not tell who has written a file, and a user may edit `.env` while the script runs.
-        if *written_ns >= started_ns && !may_be_edited_credential(path) {
+        if *written_ns >= started_ns && !may_be_edited_credential(path) && !shared.closes(path) {
             written.insert(path.as_str());
         }
     }
     let has_ignored = archived.privacy.has_ignored();
     let tracked = if has_ignored { shared::tracked_despite_patterns(directory) } else { BTreeSet::new() };
     let paths = archived.entries.iter().map(|(path, _)| path.as_str());
-    Ok(archived.privacy.list(paths, &tracked, |path| written.contains(path) || is_shared(path)))
+    Ok(archived.privacy.list(paths, &tracked, |path| written.contains(path) || shared.opens(path)))
 }
 
 /// A time in nanoseconds since 1970 that is at most one tick of the kernel after the start of `process`, and never before.
