@@ -17,6 +17,7 @@ use crate::{GroupId, JobId};
 /// These are reserved tags, like those of [`crate::cluster::edits`].
 const PROJECT_TAG: &str = "fnode=project";
 const SETTINGS_TAG: &str = "fnode=settings";
+const LEFT_OUT_TAG: &str = "fnode=settings-left-out";
 
 fn tagging(group: GroupId, key: &str, value: String) -> Event {
     Event::Marked { job: JobId::only(group), mark: Mark::Tagged { key: key.to_owned(), value } }
@@ -28,10 +29,12 @@ pub fn move_event(group: GroupId, project: &str) -> Event {
     tagging(group, PROJECT_TAG, project.to_owned())
 }
 
-/// The event that records the values in the files of settings of a group.
+/// The events that record the values in the files of settings of a group, and the names of those that are left out.
 #[must_use]
-pub fn settings_event(group: GroupId, settings: &BTreeMap<String, Value>) -> Event {
-    tagging(group, SETTINGS_TAG, to_text(settings))
+pub fn settings_events(group: GroupId, values: &BTreeMap<String, Value>, left_out: &[String]) -> Vec<Event> {
+    let of_values = (!values.is_empty()).then(|| tagging(group, SETTINGS_TAG, to_text(values)));
+    let of_left_out = (!left_out.is_empty()).then(|| tagging(group, LEFT_OUT_TAG, to_text(&left_out)));
+    of_values.into_iter().chain(of_left_out).collect()
 }
 
 impl GroupRecord {
@@ -56,10 +59,15 @@ impl GroupRecord {
         }
     }
 
-    /// The values of a [`settings_event`].
+    /// The values of [`settings_events`].
     #[must_use]
     pub fn settings(&self) -> BTreeMap<String, Value> {
         self.reserved_tag(SETTINGS_TAG).and_then(from_text).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn settings_left_out(&self) -> Vec<String> {
+        self.reserved_tag(LEFT_OUT_TAG).and_then(from_text).unwrap_or_default()
     }
 }
 

@@ -78,9 +78,9 @@ class Windows(support.Case):
         self.enter(mock.patch.object(_system, "IS_POSIX", False))
 
     def test_texts_of_notepad_and_powershell_are_read(self):
-        for encoding in "utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32":
+        for encoding in "utf-8", "utf-8-sig", "utf-16":
             self.assertEqual(text.decode("a\r\nä\r\n".encode(encoding)), "a\nä\n")
-        self.assertEqual(text.decode("# für\r\nb".encode("cp1252")), "# für\nb")
+        self.assertRaisesRegex(ValueError, "not a text in UTF-8 or UTF-16", text.decode, "a".encode("utf-32"))
         self.assertRaisesRegex(ValueError, "line 2 is not UTF-8", text.decode, "a\r\nfür".encode("cp1252"))
         self.assertRaisesRegex(ValueError, "mixes encodings", text.decode, "a\r\n".encode("utf-16") + b"b\n")
 

@@ -35,6 +35,18 @@ class Tables(LoggerCase):
         wrong = [text for at, text in enumerate(texts) if curves.pop(f"Loss{at}", None) != [(0, 1.5), (1, 0.25)]]
         self.assertEqual((wrong, curves, self.ok("logs", job)), ([], {}, ""))
 
+    def test_a_point_separates_thousands_only_beside_decimal_commas(self):
+        german = "step;a_loss\n500;1.200,5\n1.000;7\n1.500;0,5\n"
+        curves = self.curves(self.logged({"a.csv": german, "b.csv": "step;b_loss\n1;1.500\n2;0.25\n"}))
+        self.assertEqual(curves, {"a_loss": [(500, 1200.5), (1000, 7), (1500, 0.5)], "b_loss": [(1, 1.5), (2, 0.25)]})
+
+    def test_a_long_state_of_a_trainer_gives_its_curve(self):
+        steps = "[{'loss': 1 / step, 'step': step, 'note': 'x' * 5000} for step in range(1, 1001)]"
+        job = self.train(
+            f"import json; json.dump({{'log_history': {steps}}}, open('trainer_state.json', 'w'), indent=2)"
+        )
+        self.assertEqual(self.curves(job)["loss"], [(step, 1 / step) for step in range(1, 1001)])
+
     def test_only_appended_rows_of_a_submitted_log_are_the_jobs(self):
         given = {
             "a.csv": "epoch,a_loss\n0,1\n1,2\n",

@@ -159,6 +159,7 @@ class ScikitLearn(Differential):
         self.assert_answer("regions", "size,region\nNA,NA\n,EU", [101.5, 1.5])
         for body in ("a,b\n1,2\n3,4", "0,1\n1.0,2.0\n3.0,4.0", ",a,b\n0,1,2\n1,3,4"):
             self.assert_answer("plain", body, [3, 7])
+        self.assert_answer("plain", "a;b\n1,5;1,5\n;\n\n-993;1.000", [3, 7])
 
     def test_csv_that_could_be_misread_is_refused(self):
         for name, body, text in (
@@ -167,12 +168,11 @@ class ScikitLearn(Differential):
             ("texts", "a good film\nbad", "looks like a record"),
             ("regions", "1,EU\n1,NA", "the request has '1', 'EU'"),
             ("regions", "Size,region\n1,EU", "needs 'size', but the request has 'Size', 'region'"),
-            ("regions", "size,region\n1,EU\n,\n1,NA", "line 3 of the CSV is empty"),
             ("regions", "size,region\n7,1,EU", "line 2 of the CSV has 3 values"),
             ("regions", "size,region\n1", "line 2 of the CSV has 1 values"),
             ("regions", "size,region,size\n1,EU,2", "'size' twice"),
             ("regions", 'size,region\n1,"EU\n1,NA', "wrong quotes"),
-            ("regions", "size;region\n1,5;EU", "value 1 of size is '1,5'"),
+            ("regions", "size;region\n1,5;EU\n2.5;EU", "value 1 of size is '1,5'"),
             ("regions", "size,region\n1,Zürich".encode("cp1252"), "line 2 of the CSV is not UTF-8"),
             ("regions", "size,region\n1,EU ", "differs from a known category only in spaces"),
             ("regions", "size,region\n", "a line for each record"),

@@ -11,13 +11,11 @@ SWEEP = "command: [echo, '${args}']\nmethod: grid\nparameters:\n  city: [Köln, 
 PIPELINE = "steps:\n  first:\n    command: echo Köln\n    no_bundle: true\n"
 
 
-def forms(text, has_comments=True):
+def forms(text):
     windows = text.replace("\n", "\r\n")
-    yield from (windows.encode(encoding) for encoding in ("utf-8-sig", "utf-16", "utf-16-be"))
+    yield from (f"\ufeff{windows}".encode(encoding) for encoding in ("utf-8", "utf-16-le", "utf-16-be"))
     yield text.replace("\n", "\r").encode()
     yield windows.encode() + b"\x1a"
-    if has_comments:
-        yield "# Büro – 5 €\n".encode("cp1252") + text.encode()
 
 
 class Helpers:
@@ -118,7 +116,7 @@ class WithNode(Helpers, cases.OneNode):
             "cat",
             "foundations_job_parameters.json",
         )
-        for content in forms('{\n"city": "Köln"}\n', has_comments=False):
+        for content in forms('{\n"city": "Köln"}\n'):
             self.save("p.json", content)
             self.assertIn('{\n"city": "Köln"}', self.fnode(*submit))
         for text, cause in (('{\n"a": 1,\n}', "line 3, column 1: there is a comma"), ('{"a":' * 200, "nesting")):

@@ -4,7 +4,7 @@ mod timetable;
 
 use serde::{Deserialize, Serialize};
 
-pub use timetable::{TimeError, Timetable};
+pub use timetable::{TimeError, Timetable, find_zone};
 
 /// What a tick does while an earlier run has not ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

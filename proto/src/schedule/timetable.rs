@@ -1,6 +1,8 @@
 //! The ticks of a cron pattern in a time zone. The zones are part of the program, so that all nodes compute the same
 //! ticks whatever their operating system knows.
 
+use std::ops::Range;
+
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -75,24 +77,14 @@ impl Timetable {
         time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).ok_or_else(|| TimeError::Date(text.to_owned()))
     }
 
-    /// The past tick that a text names: a time, a date with only one tick, or a result of [`Self::local`].
+    /// The only tick in `span`, which must be in the past. `text` is how the user has written that span.
     ///
     /// # Errors
-    /// The text is no time, or not that of one past tick.
-    pub fn find_tick(&self, text: &str, now_unix_ms: u64) -> Result<u64, TimeError> {
-        const HALF_HOUR_MS: u64 = 1_800_000;
-        let text = text.trim();
-        let time = match text.split(' ').collect::<Vec<_>>()[..] {
-            [_weekday, date, time, _zone] => {
-                // Only the abbreviation of the zone tells the two passes of a repeated hour apart.
-                let first = Self::parse_time(&format!("{date} {time}"), self.zone())?;
-                let found = (0..3).map(|halves| first + halves * HALF_HOUR_MS).find(|&time| self.local(time) == text);
-                found.ok_or_else(|| TimeError::Date(text.to_owned()))?
-            }
-            _ => Self::parse_time(text, self.zone())?,
-        };
+    /// It has no such tick, or several.
+    pub fn find_tick(&self, text: &str, span: Range<u64>, now_unix_ms: u64) -> Result<u64, TimeError> {
+        let time = span.start;
         let next: Vec<u64> = self.after(time.saturating_sub(1)).take(2).collect();
-        let is_meant = |tick: &u64| *tick == time || self.rfc3339(*tick).split('T').next() == Some(text);
+        let is_meant = |tick: &u64| span.contains(tick);
         match next.iter().copied().filter(is_meant).collect::<Vec<_>>()[..] {
             [tick] if tick <= now_unix_ms => Ok(tick),
             _ => {
@@ -173,7 +165,9 @@ fn backward_range(pattern: &str) -> Option<(String, String)> {
     })
 }
 
-fn find_zone(name: &str) -> Result<TimeZone, TimeError> {
+/// # Errors
+/// There is no zone with this name.
+pub fn find_zone(name: &str) -> Result<TimeZone, TimeError> {
     let zone = TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown());
     zone.ok_or_else(|| TimeError::Zone(name.chars().take(PATTERN_MAX).collect()))
 }

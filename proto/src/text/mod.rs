@@ -3,57 +3,45 @@
 pub mod progress;
 pub mod shell;
 
-/// The characters of Windows-1252 for the bytes from 0x80. Those from 0xA0 have the same numbers in Unicode.
-const WINDOWS_1252: &str = "€�‚ƒ„…†‡ˆ‰Š‹Œ�Ž��‘’“”•–—˜™š›œ�žŸ";
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The text of a file in UTF-8, UTF-16 or UTF-32, without byte order marks, and with `\n` at the ends of lines.
-///
-/// Comments that begin with `#` may be in Windows-1252. Anywhere else, a wrong guess of the encoding would change a
-/// name or a value, so that is an error.
+/// The text of a file in UTF-8, or in UTF-16 with a byte order mark. It has no such mark, and `\n` at the ends of lines.
 ///
 /// # Errors
 /// The cause and the remedy. They fit after "cannot read FILE: ".
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => utf32(bytes, u32::from_le_bytes),
-        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => utf32(bytes, u32::from_be_bytes),
-        // Another program has appended a line in UTF-8, which would be read as Chinese.
-        [0xff, 0xfe, .., b'\n'] => None,
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => Some(utf8(bytes)?),
-    };
-    let text = text.filter(|text| !text.contains('\0'));
-    let text = text.ok_or("it is not a text, or it mixes encodings; save it as UTF-8")?;
+    let (text, encoding, is_invalid) = encoding_rs::UTF_8.decode(bytes);
+    // A line in UTF-8 that was appended to UTF-16 would be read as Chinese.
+    let is_mixed = encoding == encoding_rs::UTF_16LE && (is_invalid || bytes.ends_with(b"\n"));
+    if is_mixed || text.contains('\0') {
+        return Err("it is not a text in UTF-8 or UTF-16, or it mixes encodings; save it as UTF-8".to_owned());
+    }
+    if is_invalid {
+        let before = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        return Err(format!("line {} is not UTF-8 text; save it as UTF-8", before.split('\n').count()));
+    }
     // DOS ends a file with Ctrl-Z. Files that were joined have a mark at the start of each part.
-    let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches('\u{1a}').replace("\n\u{feff}", "\n");
+    let text = text.trim_end_matches('\u{1a}').replace("\n\u{feff}", "\n");
     Ok(text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n"))
 }
 
-fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> Option<String> {
-    let (units, []) = bytes.as_chunks() else { return None };
-    units.iter().map(|&bytes| char::from_u32(unit(bytes))).collect()
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(units.iter().map(|&bytes| unit(bytes))).map(Result::ok).collect()
-}
-
-fn utf8(bytes: &[u8]) -> Result<String, String> {
-    let mut text = String::with_capacity(bytes.len());
-    for (index, line) in bytes.split_inclusive(|&byte| byte == b'\n').enumerate() {
-        let valid = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let rest = &line[valid.len()..];
-        let has_comment = || valid.split([' ', '\t', BYTE_ORDER_MARK]).any(|word| word.starts_with('#'));
-        if !rest.is_empty() && !has_comment() {
-            return Err(format!("line {} is not UTF-8 text; save it as UTF-8", index + 1));
+/// JSON as Python writes it, with the JSON that `replacement` gives in place of each `NaN`, `Infinity` and `-Infinity`.
+#[must_use]
+pub fn replace_non_finite(mut rest: &str, replacement: impl Fn(&str) -> String) -> String {
+    let (mut replaced, mut is_in_text, mut is_escaped) = (String::with_capacity(rest.len()), false, false);
+    while let Some(letter) = rest.chars().next() {
+        if let Some(word) = ["NaN", "Infinity", "-Infinity"].into_iter().find(|it| !is_in_text && rest.starts_with(it))
+        {
+            replaced.push_str(&replacement(word));
+            rest = &rest[word.len()..];
+        } else {
+            is_in_text ^= letter == '"' && !is_escaped;
+            is_escaped = letter == '\\' && !is_escaped;
+            replaced.push(letter);
+            rest = &rest[letter.len_utf8()..];
         }
-        let special = |byte: u8| WINDOWS_1252.chars().nth(byte.checked_sub(0x80)?.into());
-        text.extend(valid.chars().chain(rest.iter().map(|&byte| special(byte).unwrap_or(byte.into()))));
     }
-    Ok(text)
+    replaced
 }
 
 /// Cause and remedy, if this character comes from a web page or a word processor and only looks like syntax.
@@ -124,9 +112,8 @@ mod tests {
             TEXT.replacen('\n', "\r\n\u{feff}", 1),
         ];
         for form in forms {
-            let widest = |unit: fn(u32) -> [u8; 4]| form.chars().map(u32::from).flat_map(unit).collect();
-            let (little, big) = (wide(&form, u16::to_le_bytes), wide(&form, u16::to_be_bytes));
-            for bytes in [form.clone().into_bytes(), little, big, widest(u32::to_le_bytes), widest(u32::to_be_bytes)] {
+            let marked = format!("\u{feff}{}", form.trim_start_matches(BYTE_ORDER_MARK));
+            for bytes in [form.into_bytes(), wide(&marked, u16::to_le_bytes), wide(&marked, u16::to_be_bytes)] {
                 assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
             }
         }
@@ -134,9 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn only_comments_may_be_in_windows_1252() {
-        assert_eq!(decode(b"# B\xfcro\na: 1 # \x80 \x9f\n").as_deref(), Ok("# Büro\na: 1 # € Ÿ\n"));
-        for bytes in [&b"# a\nB\xfcro"[..], b"\na#\xfc", b"\n\xfc # a"] {
+    fn another_encoding_is_refused_with_the_cause() {
+        let widest: Vec<u8> = "\u{feff}a".chars().map(u32::from).flat_map(u32::to_le_bytes).collect();
+        for bytes in [widest, wide("a: 1", u16::to_le_bytes)] {
+            assert!(decode(&bytes).unwrap_err().contains("not a text in UTF-8 or UTF-16"), "{bytes:?}");
+        }
+        for bytes in [&b"# a\nB\xfcro"[..], b"\n# B\xfcro"] {
             assert_eq!(decode(bytes).unwrap_err(), "line 2 is not UTF-8 text; save it as UTF-8");
         }
     }

@@ -1,6 +1,7 @@
 //! Parsers for values on the command line. Those that need neither the clock nor this process are in `api`.
 
 pub use api::options::values::*;
+use api::text::moment::{Tense, WallClock};
 
 use crate::output::time::{date, now_unix_ms};
 
@@ -11,15 +12,8 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
     if let Some(length) = period(text).ok().filter(|_| !text.contains([':', '-'])) {
         return Ok(now.saturating_sub(u64::try_from(length.as_millis()).unwrap_or(u64::MAX)));
     }
-    let refuse = || {
-        "neither a duration nor a time; write for example 15m, 15:04, 2026-11-21 or \"2026-11-21 15:04:05\"".to_owned()
-    };
-    let time = if text.contains('-') || !text.contains(':') {
-        text.to_owned()
-    } else {
-        format!("{} {}", &date(now)[..10], text.trim())
-    };
-    let at = api::text::parse_time(&time).ok_or_else(refuse)?;
+    let refusal = |why| format!("neither a duration such as 15m nor a time: {why}");
+    let at = WallClock::utc().span(text, now, Tense::Past).map_err(refusal)?.range.start;
     if at > now { Err(format!("{} is in the future", date(at))) } else { Ok(at) }
 }
 

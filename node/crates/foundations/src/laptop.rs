@@ -119,7 +119,11 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
         let what = "--active-env needs a node on this machine, because its packages must fit Linux";
         return Err(CliError::usage(what, "list the packages in a requirements.txt"));
     }
-    if args.options.value("params").is_some_and(|text| !text.trim_start().starts_with(['{', '['])) {
+    if args
+        .options
+        .value("params")
+        .is_some_and(|text| !text.trim_start().starts_with(['{', '[']) && !text.starts_with("---\n"))
+    {
         return Err(CliError::usage("--params is not a JSON object", "use a file with one, or JSON text"));
     }
     let mut request = request(args)?;

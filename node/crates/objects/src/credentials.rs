@@ -24,7 +24,7 @@ pub enum CredentialsError {
     #[error("other users can read {}; run: chmod 600 {0}", path.display())]
     Open { path: PathBuf },
     /// A line has the wrong format.
-    #[error("{} line {line} must be NAME=VALUE, and NAME must start with AWS_, GOOGLE_ or AZURE_", path.display())]
+    #[error("{} line {line} must be NAME=VALUE with the quotes of a shell, and NAME must start with AWS_, GOOGLE_ or AZURE_", path.display())]
     Line { path: PathBuf, line: usize },
 }
 
@@ -76,12 +76,15 @@ fn in_file(path: &Path) -> Result<BTreeMap<String, String>, CredentialsError> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        let pair = pair.filter(|(name, _)| PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
         // The content of the line is not shown, because it may be a secret without its name.
-        let (name, value) = pair.ok_or_else(|| CredentialsError::Line { path: path.to_owned(), line: at + 1 })?;
-        let value = value.trim().trim_matches(['"', '\'']);
-        known.insert(name.trim().to_owned(), value.to_owned());
+        let refusal = || CredentialsError::Line { path: path.to_owned(), line: at + 1 };
+        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').ok_or_else(refusal)?;
+        // The name stays before the value, so that a value can begin with `#`.
+        let words = shlex::split(&format!("{}={}", name.trim(), value.trim_start())).unwrap_or_default();
+        let [assignment] = &words[..] else { return Err(refusal()) };
+        let pair = assignment.split_once('=').filter(|(name, _)| PREFIXES.iter().any(|it| name.starts_with(it)));
+        let (name, value) = pair.ok_or_else(refusal)?;
+        known.insert(name.to_owned(), value.to_owned());
     }
     Ok(known)
 }
@@ -100,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_private_file_adds_missing_variables() {
-        let (_dir, path) = file("# lab\nexport AZURE_TEST_NAME='lab'\nGOOGLE_TEST=\"a=b\"\n\n", 0o600);
+        let (_dir, path) = file("# lab\nexport AZURE_TEST_NAME='lab' # ours\nGOOGLE_TEST=\"a=b\"\n\n", 0o600);
         let known = Credentials::read(&path).unwrap();
         assert_eq!(known.of("AZURE_TEST_").collect::<Vec<_>>(), [("azure_test_name".to_owned(), "lab")]);
         assert_eq!(known.of("GOOGLE_TEST").next().unwrap().1, "a=b");

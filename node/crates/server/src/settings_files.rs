@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daemon::{NodeError, NodeHandle};
 use proto::model::blob::FileKind;
+use proto::sweep::spelling::non_finite;
 use proto::{ContentId, GroupSpec, JobRole};
 use serde_json::Value;
 
@@ -21,11 +22,21 @@ const ENDINGS: [&str; 4] = ["yaml", "yml", "toml", "json"];
 const USUAL_NAMES: [&str; 2] = ["params", "config"];
 /// A command also names JSON files with data or results. Those with settings have one of these words in their path.
 const JSON_WORDS: [&str; 5] = ["conf", "cfg", "param", "arg", "setting"];
-/// How the library for TOML passes a date on.
-const TOML_DATE: &str = "$__toml_private_datetime";
+/// A value of this size goes alone if the settings are too large. Smaller ones go with their table.
+const LARGE_VALUE: usize = 256;
+/// Maximum number and length of the names of what was left out.
+const LEFT_OUT_MAX: usize = 16;
+const NAME_MAX: usize = 160;
 
 /// Values by their nested keys, such as `train.depth`.
 pub(crate) type FileSettings = BTreeMap<String, Value>;
+
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct RecordedSettings {
+    pub(crate) values: FileSettings,
+    /// The keys, tables and files that are not among them, for people.
+    pub(crate) left_out: Vec<String>,
+}
 
 fn ending(path: &str) -> &str {
     path.rsplit_once('.').map_or("", |(_, ending)| ending)
@@ -41,28 +52,53 @@ pub(crate) fn has_keys(path: &str) -> bool {
     ENDINGS.contains(&ending(path))
 }
 
-/// `None` if the file is not a valid mapping. A comparison then still shows its lines.
-fn parse(path: &str, bytes: &[u8]) -> Option<FileSettings> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let document: Value = match ending(path) {
-        "json" => serde_json::from_slice(bytes).ok()?,
-        "toml" => toml::from_str(std::str::from_utf8(bytes).ok()?).ok()?,
-        _ => yaml::parse_to_json(bytes, path).ok()?,
+/// The keys of a file, and those whose values are no plain data. The error says why the file has none.
+fn parse(path: &str, bytes: &[u8]) -> Result<RecordedSettings, String> {
+    let text = proto::text::decode(bytes)?;
+    let (document, left_out): (Value, _) = match ending(path) {
+        "json" => {
+            let as_parameter = |word: &str| api::track::number(word.parse().unwrap_or(f64::NAN)).to_string();
+            let text = proto::text::replace_non_finite(&text, as_parameter);
+            (serde_json::from_str(&text).map_err(|error| proto::text::explain_json(&text, &error))?, Vec::new())
+        }
+        "toml" => {
+            let table = toml::from_str(&text).map_err(|error| error.message().replace('\n', ", "))?;
+            (of_toml(toml::Value::Table(table)), Vec::new())
+        }
+        _ => {
+            let document = yaml::settings::parse(&text, "").map_err(|error| format!("line {}", &error.0[1..]))?;
+            (document.values, document.left_out)
+        }
     };
-    let Value::Object(top) = document else { return None };
-    let (mut settings, mut open) = (FileSettings::new(), Vec::from_iter(top));
+    let top = match document {
+        Value::Object(top) => top,
+        _ if text.trim().is_empty() => serde_json::Map::new(),
+        _ => return Err("it has no keys with values".to_owned()),
+    };
+    let (mut values, mut open) = (FileSettings::new(), Vec::from_iter(top));
     while let Some((name, value)) = open.pop() {
+        let is_number = non_finite(&value).is_some();
         match value {
-            Value::Object(mut fields) if fields.contains_key(TOML_DATE) => {
-                settings.extend(fields.remove(TOML_DATE).map(|date| (name, date)));
-            }
-            Value::Object(fields) if !fields.is_empty() => {
+            Value::Object(fields) if !fields.is_empty() && !is_number => {
                 open.extend(fields.into_iter().map(|(key, value)| (format!("{name}.{key}"), value)));
             }
-            value => settings.extend([(name, value)]),
+            value => values.extend([(name, value)]),
         }
     }
-    Some(settings)
+    Ok(RecordedSettings { values, left_out })
+}
+
+fn of_toml(value: toml::Value) -> Value {
+    match value {
+        toml::Value::String(text) => text.into(),
+        toml::Value::Integer(number) => number.into(),
+        toml::Value::Float(number) if number.is_finite() => number.into(),
+        toml::Value::Float(number) => api::track::number(number),
+        toml::Value::Boolean(flag) => flag.into(),
+        toml::Value::Datetime(date) => date.to_string().into(),
+        toml::Value::Array(items) => items.into_iter().map(of_toml).collect(),
+        toml::Value::Table(table) => table.into_iter().map(|(key, value)| (key, of_toml(value))).collect(),
+    }
 }
 
 /// Fetches a file of at most [`FILE_MAX`] bytes, and parses it.
@@ -70,7 +106,7 @@ pub(crate) async fn read(
     node: &NodeHandle,
     path: &str,
     (content, size): (ContentId, u64),
-) -> Result<Option<FileSettings>, crate::error::ApiError> {
+) -> Result<Result<RecordedSettings, String>, crate::error::ApiError> {
     node.replication().fetch_blobs(&[(content, size)], |_| {}).await?;
     let (node, path) = (node.clone(), path.to_owned());
     blocking(move || Ok::<_, NodeError>(parse(&path, &node.blobs().read_small(content, FILE_MAX)?))).await
@@ -99,10 +135,10 @@ fn candidates(spec: &GroupSpec) -> Vec<String> {
 }
 
 /// The settings of a job that is being submitted. A trial has the parameters of its sweep instead.
-pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<FileSettings, crate::error::ApiError> {
+pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<RecordedSettings, crate::error::ApiError> {
     let is_plain = matches!(spec.role, JobRole::Plain | JobRole::Step { .. }) && spec.parent.is_none();
     let Some(bundle) = spec.bundle.filter(|_| is_plain && rights::foreign::has_only_own_files(spec)) else {
-        return Ok(FileSettings::new());
+        return Ok(RecordedSettings::default());
     };
     let manifest = node.replication().fetch_manifest(bundle.manifest).await?;
     let mut paths = candidates(spec);
@@ -113,30 +149,72 @@ pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<FileSe
         let private = daemon::private_files::among(node.replication(), node.blobs(), &manifest, &named).await?;
         paths.retain(|path| !private.contains(path));
     }
-    let files: Vec<_> = paths.iter().filter_map(|path| manifest.get(path)).take(RECORDED_FILES_MAX).collect();
-    let mut by_file = Vec::new();
-    for file in files {
-        let FileKind::File { content, size: size @ ..=FILE_MAX, .. } = file.kind else { continue };
-        by_file.push((file.path.as_str(), read(node, &file.path, (content, size)).await?.unwrap_or_default()));
+    let (mut by_file, mut left_out) = (Vec::new(), Vec::new());
+    for file in paths.iter().filter_map(|path| manifest.get(path)) {
+        let FileKind::File { content, size, .. } = file.kind else { continue };
+        let found = if by_file.len() == RECORDED_FILES_MAX {
+            Err(format!("only {RECORDED_FILES_MAX} files are read"))
+        } else if size > FILE_MAX {
+            Err(format!("it has more than {}", proto::ByteSize(FILE_MAX)))
+        } else {
+            read(node, &file.path, (content, size)).await?
+        };
+        match found {
+            Ok(settings) => {
+                left_out.extend(settings.left_out.iter().map(|key| format!("{key} (no plain value)")));
+                by_file.push((file.path.as_str(), settings.values));
+            }
+            Err(why) => left_out.push(format!("{} ({why})", file.path)),
+        }
     }
-    Ok(join(&by_file))
+    let mut settings = join(&by_file);
+    settings.left_out.splice(..0, left_out);
+    shrink(&mut settings);
+    Ok(settings)
 }
 
 /// Only the program knows which of two files wins. So a key with two values gets the name of each file before it.
-fn join(files: &[(&str, FileSettings)]) -> FileSettings {
-    let (mut settings, mut room) = (FileSettings::new(), RECORDED_MAX);
+fn join(files: &[(&str, FileSettings)]) -> RecordedSettings {
+    let mut settings = RecordedSettings::default();
     for (path, own) in files {
-        for (key, value) in own.iter().filter(|(key, value)| !is_secret(key, value)) {
-            let is_disputed = files.iter().any(|(_, other)| other.get(key).is_some_and(|theirs| theirs != value));
-            let name = if is_disputed { format!("{path}.{key}") } else { key.clone() };
-            if let Some(left) = room.checked_sub(name.len() + value.to_string().len() + r#""":,"#.len())
-                && settings.insert(name, value.clone()).is_none()
-            {
-                room = left;
+        for (key, value) in own {
+            if is_secret(key, value) {
+                settings.left_out.push(format!("{key} (a credential)"));
+                continue;
             }
+            let is_disputed = files.iter().any(|(_, other)| other.get(key).is_some_and(|theirs| theirs != value));
+            settings.values.insert(if is_disputed { format!("{path}.{key}") } else { key.clone() }, value.clone());
         }
     }
     settings
+}
+
+/// Leaves out the largest tables and values, until the others fit into [`RECORDED_MAX`].
+fn shrink(settings: &mut RecordedSettings) {
+    let mut parts = BTreeMap::<String, (usize, Vec<String>)>::new();
+    for (key, value) in &settings.values {
+        let size = key.len() + value.to_string().len() + r#""":,"#.len();
+        let table = key.rsplit_once('.').filter(|_| size < LARGE_VALUE).map(|(table, _)| format!("{table}.*"));
+        let (total, keys) = parts.entry(table.unwrap_or_else(|| key.clone())).or_default();
+        *total += size;
+        keys.push(key.clone());
+    }
+    let mut parts = Vec::from_iter(parts);
+    parts.sort_by_key(|(_, (size, _))| *size);
+    let mut total: usize = parts.iter().map(|(_, (size, _))| size).sum();
+    while total > RECORDED_MAX
+        && let Some((name, (size, keys))) = parts.pop()
+    {
+        total -= size;
+        for key in keys {
+            settings.values.remove(&key);
+        }
+        settings.left_out.push(format!("{name} (too large)"));
+    }
+    let more = settings.left_out.len().saturating_sub(LEFT_OUT_MAX);
+    settings.left_out =
+        settings.left_out.iter().take(LEFT_OUT_MAX).map(|name| api::text::shortened(name, NAME_MAX)).collect();
+    settings.left_out.extend((more > 0).then(|| format!("{more} more")));
 }
 
 #[cfg(test)]
@@ -146,15 +224,26 @@ mod tests {
 
     #[test]
     fn all_formats_give_the_same_keys() {
-        let wanted = json!({"day": "2026-01-02", "net.depth": 3, "net.sizes": [1, 2]});
+        let wanted = json!({"clip": {"f": "inf"}, "day": "2026-01-02", "net.depth": 3, "net.sizes": [1, 2]});
         for (path, text) in [
-            ("a.yml", "\u{feff}day: '2026-01-02'\r\nnet:\r\n  depth: 3 # trees\r\n  sizes: [1, 2]\r\n"),
-            ("a.json", r#"{"day": "2026-01-02", "net": {"depth": 3, "sizes": [1, 2]}}"#),
-            ("a.toml", "day = 2026-01-02\n[net]\ndepth = 3\nsizes = [1, 2]"),
+            ("a.yml", "\u{feff}clip: .inf\r\nday: '2026-01-02'\r\nnet:\r\n  depth: 3 # trees\r\n  sizes: [1, 2]\r\n"),
+            ("a.json", r#"{"clip": Infinity, "day": "2026-01-02", "net": {"depth": 3, "sizes": [1, 2]}}"#),
+            ("a.toml", "clip = inf\nday = 2026-01-02\n[net]\ndepth = 3\nsizes = [1, 2]"),
         ] {
-            assert_eq!(json!(parse(path, text.as_bytes())), wanted, "{path}");
+            assert_eq!(json!(parse(path, text.as_bytes()).unwrap().values), wanted, "{path}");
         }
-        assert_eq!([parse("a.json", b"[1]"), parse("a.yaml", b"a: [")], [None, None]);
+        assert_eq!(parse("a.json", b"[1]").unwrap_err(), "it has no keys with values");
+        assert!(parse("a.yaml", b"a: b: c").unwrap_err().starts_with("line 1: "));
+    }
+
+    #[test]
+    fn large_tables_and_values_go_first_and_are_named() {
+        let names: String = (0..200).map(|number| format!("    {number}: class number {number}\n")).collect();
+        let text = format!("data:\n  size: 8\n  names:\n{names}train:\n  rate: 1\n  prompt: {}", "a".repeat(5_000));
+        let mut settings = parse("a.yaml", text.as_bytes()).unwrap();
+        shrink(&mut settings);
+        assert_eq!(json!(settings.values), json!({"data.size": 8, "train.rate": 1}));
+        assert_eq!(settings.left_out, ["data.names.* (too large)", "train.prompt (too large)"]);
     }
 
     #[test]

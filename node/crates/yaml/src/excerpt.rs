@@ -36,6 +36,7 @@ impl<'a> KeyChoice<'a> {
 pub fn excerpt(text: &str, name: &str, keys: &mut KeyChoice<'_>) -> Result<String, ConfigError> {
     let mut root = read_root(text, &name, Rules::TYPED, |_, root| Ok(root))?;
     retain(&mut root, "", keys);
+    check_plain(&root)?;
     let written = if name.ends_with(".json") { flow(&root) } else { block(&root, "\n", &Vec::from_iter(text.lines())) };
     Ok(format!("{}\n", written.trim_start()))
 }
@@ -47,6 +48,15 @@ fn retain(node: &mut YamlNode, above: &str, keys: &mut KeyChoice<'_>) {
     }
 }
 
+fn check_plain(node: &YamlNode) -> Result<(), ConfigError> {
+    match node {
+        YamlNode::Odd(error) => Err(error.clone()),
+        YamlNode::List(items) => items.iter().try_for_each(check_plain),
+        YamlNode::Map(map) => map.entries.iter().try_for_each(|entry| check_plain(&entry.value)),
+        YamlNode::Plain { .. } | YamlNode::Single(_) => Ok(()),
+    }
+}
+
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -54,7 +64,7 @@ fn quoted(text: &str) -> String {
 fn flow(node: &YamlNode) -> String {
     match node {
         YamlNode::Plain { text, .. } if !text.contains('\n') => text.clone(),
-        YamlNode::Plain { text, .. } => quoted(text),
+        YamlNode::Plain { text, .. } | YamlNode::Odd(ConfigError(text)) => quoted(text),
         YamlNode::Single(Value::Float(number)) => format!("!!float {number:?}"),
         YamlNode::Single(value) => serde_json::Value::from(value.clone()).to_string(),
         YamlNode::List(items) => format!("[{}]", Vec::from_iter(items.iter().map(flow)).join(", ")),

@@ -5,6 +5,7 @@
 
 mod excerpt;
 mod scalars;
+pub mod settings;
 mod syntax;
 pub mod text;
 
@@ -148,12 +149,14 @@ impl Value {
     }
 }
 
+/// Infinity and NaN get the form that all parameters have, such as `{"f": "inf"}`.
 impl From<Value> for serde_json::Value {
     fn from(value: Value) -> Self {
         match value {
             Value::Null => Self::Null,
             Value::Bool(flag) => flag.into(),
             Value::Int(number) => i64::try_from(number).map_or_else(|_| number.to_string().into(), Self::from),
+            Value::Float(number) if !number.is_finite() => serde_json::json!({ "f": text::float_text(number) }),
             Value::Float(number) => number.into(),
             Value::Text(text) => text.into(),
             Value::List(items) => items.into_iter().map(Self::from).collect(),
@@ -211,7 +214,6 @@ fn read_root<T>(
     rules: Rules,
     finish: impl FnOnce(&YamlReader<'_>, YamlNode) -> Result<T, ConfigError>,
 ) -> Result<T, ConfigError> {
-    let text = &syntax::repair(text);
     let parser = Parser::new_from_str(text);
     let mut reader = YamlReader { parser, text, name, rules, anchors: BTreeMap::new(), expanded: Size::default() };
     let mut root = None;
@@ -220,7 +222,7 @@ fn read_root<T>(
         match event {
             Event::StreamEnd { .. } => return finish(&reader, root.unwrap_or(YamlNode::Single(Value::Null))),
             Event::DocumentStart { .. } if root.is_some() => {
-                return Err(reader.refuse(&span, "the file contains several documents; keep one"));
+                return Err(reader.refuse_at(span.start.line(), "the file contains several documents; keep one"));
             }
             event if event.is_node() => root = Some(reader.value(event, &span, 0)?),
             _ => {}
@@ -231,10 +233,15 @@ fn read_root<T>(
 /// A value whose texts without quotes have no type yet. That depends on their place, and an alias has several.
 #[derive(Clone)]
 enum YamlNode {
-    Plain { text: String, line: usize },
+    Plain {
+        text: String,
+        line: usize,
+    },
     Single(Value),
     List(Vec<YamlNode>),
     Map(Map<YamlNode>),
+    /// Valid YAML that is no plain data, such as an object of Python. It is an error for whoever needs this value.
+    Odd(ConfigError),
 }
 
 struct YamlReader<'a> {
@@ -268,6 +275,8 @@ enum YamlKey {
     Text(String),
     /// `<<`: the keys of the value are merged into the mapping.
     Merge,
+    /// A list or a mapping.
+    Odd,
 }
 
 impl<'a> YamlReader<'a> {
@@ -291,6 +300,7 @@ impl<'a> YamlReader<'a> {
         let below = |key: &str, node| self.resolve(node, &[path, &[key]].concat());
         match node {
             YamlNode::Single(value) => Ok(value),
+            YamlNode::Odd(error) => Err(error),
             YamlNode::List(items) => {
                 Ok(Value::List(items.into_iter().map(|item| below("-", item)).collect::<Result<_, _>>()?))
             }
@@ -311,42 +321,40 @@ impl<'a> YamlReader<'a> {
 
     /// Reads the value that begins with `event`.
     fn value(&mut self, event: Event<'a>, span: &Span, depth: u32) -> Result<YamlNode, ConfigError> {
+        let line = span.start.line();
         if depth > DEPTH_MAX {
-            return Err(self.refuse(span, TOO_DEEP));
+            return Err(self.refuse_at(line, TOO_DEEP));
         }
         let (value, anchor, text) = match event {
-            Event::Alias { anchor_id, .. } => return self.expand(anchor_id, span, depth).map(|it| it.value.clone()),
+            Event::Alias { anchor_id, .. } => return self.expand(anchor_id, span, depth).map(|it| it.0),
             Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<" => {
-                return Err(self.refuse(span, "`<<` is a key; use quotes if it is a value"));
+                return Ok(self.odd(line, "`<<` is a key; use quotes if it is a value"));
             }
             Event::Scalar { value, style, anchor_id, tag, .. } => {
-                (self.scalar(&value, style, tag.as_deref(), span)?, anchor_id, Some(value.into_owned()))
+                (self.scalar(&value, style, tag.as_deref(), line), anchor_id, Some(value.into_owned()))
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
-                self.begin(anchor_id, tag.as_deref(), "seq", span)?;
-                (self.list(depth)?, anchor_id, None)
+                self.anchors.insert(anchor_id, None);
+                let list = self.list(depth)?;
+                (self.tagged(list, tag.as_deref().filter(|tag| tag.original() != TUPLE), "seq", line), anchor_id, None)
             }
             Event::MappingStart { anchor_id, tag, .. } => {
-                self.begin(anchor_id, tag.as_deref(), "map", span)?;
-                (self.map(depth)?, anchor_id, None)
+                self.anchors.insert(anchor_id, None);
+                let map = self.map(depth)?;
+                (self.tagged(map, tag.as_deref(), "map", line), anchor_id, None)
             }
-            _ => return Err(self.refuse(span, "a value is missing")),
+            _ => return Err(self.refuse_at(line, "a value is missing")),
         };
+        // Without an anchor, the number is 0. No alias has this number.
         if anchor != 0 {
             self.anchors.insert(anchor, Some(Anchored::new(&value, text)));
         }
         Ok(value)
     }
 
-    /// Begins a list or a mapping: registers its anchor and checks its tag.
-    fn begin(&mut self, anchor: usize, tag: Option<&Tag>, wanted: &str, span: &Span) -> Result<(), ConfigError> {
-        if anchor != 0 {
-            self.anchors.insert(anchor, None);
-        }
-        match self.known(tag, span)? {
-            Some(tag) if tag != wanted => Err(self.refuse(span, &format!("the value does not match the tag !!{tag}"))),
-            _ => Ok(()),
-        }
+    /// A list or a mapping with its tag, which must be the `fitting` one.
+    fn tagged(&self, node: YamlNode, tag: Option<&Tag>, fitting: &str, line: usize) -> YamlNode {
+        tag.filter(|tag| !tag.is_yaml_core_schema_tag(fitting)).map_or(node, |tag| self.odd_tag(tag, line))
     }
 
     fn list(&mut self, depth: u32) -> Result<YamlNode, ConfigError> {
@@ -366,11 +374,11 @@ impl<'a> YamlReader<'a> {
             if matches!(event, Event::MappingEnd { .. }) {
                 return Ok(YamlNode::Map(map.with_merged(merged)));
             }
-            let (key, line) = (self.key(event, &span)?, span.start.line());
+            let (key, line) = (self.key(event, &span, depth)?, span.start.line());
             if let YamlKey::Text(key) = &key
                 && let Some(first) = lines.insert(key.clone(), line)
             {
-                let twice = |remedy: &str| self.refuse(&span, &format!("the key `{key}` exists twice; {remedy}"));
+                let twice = |remedy: &str| self.refuse_at(line, &format!("the key `{key}` exists twice; {remedy}"));
                 let warn = self.rules.warn.ok_or_else(|| twice("keep one"))?;
                 warn(&twice(&format!("the one in line {first} is ignored")).0);
             }
@@ -383,96 +391,87 @@ impl<'a> YamlReader<'a> {
             }
             match key {
                 YamlKey::Text(key) => map.entries.push(YamlEntry { key, line, value }),
-                YamlKey::Merge => merged.extend(self.mergeable(value, &span)?),
+                YamlKey::Merge => merged.extend(self.mergeable(value, line)?),
+                YamlKey::Odd => {
+                    let value = self.odd(line, "a list or a mapping cannot be a key; write a text");
+                    map.entries.push(YamlEntry { key: format!("(line {line})"), line, value });
+                }
             }
         }
     }
 
-    fn key(&mut self, event: Event<'a>, span: &Span) -> Result<YamlKey, ConfigError> {
-        let no_key = "a list or a mapping cannot be a key; write a text";
-        match event {
+    fn key(&mut self, event: Event<'a>, span: &Span, depth: u32) -> Result<YamlKey, ConfigError> {
+        let text = match &event {
             Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<" => {
-                Ok(YamlKey::Merge)
-            }
-            Event::Scalar { value: text, style, anchor_id, tag, .. } => {
-                if anchor_id != 0 || tag.is_some() {
-                    let value = self.scalar(&text, style, tag.as_deref(), span)?;
-                    // Without an anchor, the number is 0. No alias has this number.
-                    self.anchors.insert(anchor_id, Some(Anchored::new(&value, Some(text.clone().into_owned()))));
-                }
-                Ok(YamlKey::Text(text.into_owned()))
+                return Ok(YamlKey::Merge);
             }
             // The depth is 0, because a key is a text and adds no level.
-            Event::Alias { anchor_id, .. } => match self.expand(anchor_id, span, 0)?.text.clone() {
-                Some(text) => Ok(YamlKey::Text(text)),
-                None => Err(self.refuse(span, no_key)),
-            },
-            _ => Err(self.refuse(span, no_key)),
-        }
+            Event::Alias { anchor_id, .. } => {
+                return Ok(self.expand(*anchor_id, span, 0)?.1.map_or(YamlKey::Odd, YamlKey::Text));
+            }
+            Event::Scalar { value, .. } => Some(value.to_string()),
+            _ => None,
+        };
+        self.value(event, span, depth + u32::from(text.is_none()))?;
+        Ok(text.map_or(YamlKey::Odd, YamlKey::Text))
     }
 
     /// The mappings of a merge key, in the order in which they are merged.
-    fn mergeable(&self, value: YamlNode, span: &Span) -> Result<Vec<Map<YamlNode>>, ConfigError> {
+    fn mergeable(&self, value: YamlNode, line: usize) -> Result<Vec<Map<YamlNode>>, ConfigError> {
         let values = if let YamlNode::List(values) = value { values } else { vec![value] };
         let map = |value| match value {
             YamlNode::Map(map) => Ok(map),
-            _ => Err(self.refuse(span, "`<<` needs a mapping or a list of mappings")),
+            YamlNode::Odd(error) => Err(error),
+            _ => Err(self.refuse_at(line, "`<<` needs a mapping or a list of mappings")),
         };
         values.into_iter().rev().map(map).collect()
     }
 
-    /// The value of an alias at the depth `depth`. Returns an error if the limits are exceeded.
-    fn expand(&mut self, anchor: usize, span: &Span, depth: u32) -> Result<&Anchored, ConfigError> {
-        let Some(Some(Anchored { size, .. })) = self.anchors.get(&anchor) else {
+    /// The value of an alias at the depth `depth`, and its text as a key. Returns an error if the limits are exceeded.
+    fn expand(&mut self, anchor: usize, span: &Span, depth: u32) -> Result<(YamlNode, Option<String>), ConfigError> {
+        let line = span.start.line();
+        let Some(Some(anchored)) = self.anchors.get(&anchor) else {
             let name = syntax::name_at(self.text, span.start.index());
-            return Err(self.refuse(span, &format!("`*{name}` is inside `&{name}`; write the value instead")));
+            return Ok((self.odd(line, &format!("`*{name}` is inside `&{name}`; write the value instead")), None));
         };
-        let size = *size;
-        self.expanded.values += size.values;
-        self.expanded.chars += size.chars;
+        self.expanded.values += anchored.size.values;
+        self.expanded.chars += anchored.size.chars;
         if self.expanded.values > EXPANDED_MAX {
-            return Err(self.refuse(span, &format!("aliases expand to more than {EXPANDED_MAX} values")));
+            return Err(self.refuse_at(line, &format!("aliases expand to more than {EXPANDED_MAX} values")));
         }
         if self.expanded.chars > EXPANDED_CHARS_MAX {
-            return Err(self.refuse(span, "aliases expand to more than 8 MiB of text"));
+            return Err(self.refuse_at(line, "aliases expand to more than 8 MiB of text"));
         }
-        if depth + size.depth > DEPTH_MAX {
-            return Err(self.refuse(span, TOO_DEEP));
+        if depth + anchored.size.depth > DEPTH_MAX {
+            return Err(self.refuse_at(line, TOO_DEEP));
         }
-        match self.anchors.get(&anchor) {
-            Some(Some(anchored)) => Ok(anchored),
-            _ => Err(self.refuse(span, "a value is missing")),
-        }
+        Ok((anchored.value.clone(), anchored.text.clone()))
     }
 
     /// The value of a text. It depends on the quotes, or on the tag.
-    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>, span: &Span) -> Result<YamlNode, ConfigError> {
-        match self.known(tag, span)? {
-            Some(tag) => as_tagged(text, tag)
-                .map(YamlNode::Single)
-                .ok_or_else(|| self.refuse(span, &format!("the value does not match the tag !!{tag}"))),
-            None if matches!(style, ScalarStyle::Plain { .. }) => {
-                // The parser reports a missing value as `~`.
-                let is_missing = matches!(style, ScalarStyle::Plain { implicit: true, .. });
-                Ok(YamlNode::Plain { text: if is_missing { "" } else { text }.to_owned(), line: span.start.line() })
-            }
-            None => Ok(YamlNode::Single(Value::Text(text.to_owned()))),
+    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>, line: usize) -> YamlNode {
+        match (tag, style) {
+            (Some(tag), _) => match name_of(tag).and_then(|name| as_tagged(text, name)) {
+                Some(value) => YamlNode::Single(value),
+                None => self.odd_tag(tag, line),
+            },
+            // The parser reports a missing value as `~`.
+            (None, ScalarStyle::Plain { implicit: true, .. }) => YamlNode::Plain { text: String::new(), line },
+            (None, ScalarStyle::Plain { .. }) => YamlNode::Plain { text: text.to_owned(), line },
+            (None, _) => YamlNode::Single(Value::Text(text.to_owned())),
         }
     }
 
-    /// The name of a tag. Returns an error if the tag is not in `TAGS`.
-    fn known(&self, tag: Option<&Tag>, span: &Span) -> Result<Option<&'static str>, ConfigError> {
-        let Some(tag) = tag else { return Ok(None) };
-        let known = TAGS.into_iter().find(|known| tag.is_yaml_core_schema_tag(known));
-        if known.is_some() {
-            return Ok(known);
+    fn odd_tag(&self, tag: &Tag, line: usize) -> YamlNode {
+        if let Some(name) = name_of(tag) {
+            return self.odd(line, &format!("the value does not match the tag !!{name}"));
         }
         let all = TAGS.map(|tag| format!("!!{tag}")).join(", ");
-        Err(self.refuse(span, &format!("the tag {} is not supported; use one of {all}", tag.original())))
+        self.odd(line, &format!("the tag {} is not supported; use one of {all}", tag.original()))
     }
 
-    fn refuse(&self, span: &Span, what: &str) -> ConfigError {
-        self.refuse_at(span.start.line(), what)
+    fn odd(&self, line: usize, what: &str) -> YamlNode {
+        YamlNode::Odd(self.refuse_at(line, what))
     }
 
     fn refuse_at(&self, line: usize, what: &str) -> ConfigError {
@@ -509,6 +508,13 @@ impl Size {
     }
 }
 
+/// `None` unless it is one of [`TAGS`].
+fn name_of(tag: &Tag) -> Option<&'static str> {
+    TAGS.into_iter().find(|known| tag.is_yaml_core_schema_tag(known))
+}
+
+/// `yaml.dump` writes it before a list.
+const TUPLE: &str = "!!python/tuple";
 /// Supported tags: those of Python's safe YAML loader that can occur in parameters. They cannot execute code.
 const TAGS: [&str; 7] = ["str", "int", "float", "bool", "null", "map", "seq"];
 
@@ -562,12 +568,9 @@ mod tests {
 
     #[test]
     fn slips_that_pyyaml_accepts_are_read() {
-        for (given, clean) in [
-            ("\n  a: [1,\n  2,\n3\n]", "\n  a: [1, 2, 3]"),
-            ("\"a\nb\"", "a b"),
-            ("{ä:[1], b:{c:[-,-]}}#d", "{ä: [1], b: {c: ['-', '-']}}"),
-            ("'a'#b", "a"),
-        ] {
+        for (given, clean) in
+            [("\n  a: [1,\n  2,\n3\n]", "\n  a: [1, 2, 3]"), ("\"a\nb\"", "a b"), ("!!python/tuple [1, 2]", "[1, 2]")]
+        {
             assert_eq!(of(given), of(clean), "{given}");
         }
     }
@@ -607,6 +610,9 @@ mod tests {
             ("a: {b: 1\n", "f.yaml:1: a comma or the closing `}` is missing"),
             ("a: \"x\n", "f.yaml:1: the closing quote is missing"),
             ("a: 'x' y\n", "f.yaml:1: there is text after the closing quote"),
+            ("a: {b:[1]}", "f.yaml:1: a space is missing after the colon"),
+            ("a: 'x'#y", "f.yaml:1: a space is missing before `#`"),
+            ("a: [-]", "f.yaml:1: a single `-` between brackets needs quotes"),
             ("a: \"\\q\"", "f.yaml:1: the text contains an unknown escape sequence; write a backslash as \\\\"),
             ("a:\n\tb: 1", "f.yaml:2: a tab is not allowed here; use spaces"),
             ("a: b: c", "f.yaml:1: `: ` is not allowed here; check the indentation, or put the value in quotes"),

@@ -1,28 +1,6 @@
-//! Where the parser and people disagree: repairs of what PyYAML accepts, and explanations of syntax errors.
+//! Explains errors in the syntax of YAML.
 
-use granit_parser::{ErrorKind, Parser, ScanError};
-
-/// Maximum number of bytes that are parsed for repairs. Each one starts again at the beginning of the text.
-const REPAIRED_BYTES_MAX: usize = 8 << 20;
-
-/// Corrects three slips that PyYAML accepts and YAML 1.2 does not: `{a:[1]}`, `"a"#comment` and `[-]`. Lines keep their
-/// numbers.
-pub(crate) fn repair(text: &str) -> String {
-    let mut text = text.to_owned();
-    for _ in 0..REPAIRED_BYTES_MAX / text.len().max(1) {
-        let Some(error) = Parser::new_from_str(&text).find_map(Result::err) else { break };
-        let (found, replacement) = match error.kind() {
-            ErrorKind::FlowMappingValueAdjacentCollection => (':', ": "),
-            ErrorKind::CommentNotSeparated => ('#', " #"),
-            ErrorKind::PlainScalarStartsWithDashFlowIndicator => ('-', "'-'"),
-            _ => break,
-        };
-        let place = text.char_indices().nth(error.marker().index());
-        let Some((at, _)) = place.filter(|&(_, character)| character == found) else { break };
-        text.replace_range(at..=at, replacement);
-    }
-    text
-}
+use granit_parser::{ErrorKind, ScanError};
 
 /// The line of an error in `text`, and what to do.
 pub(crate) fn explain(text: &str, error: &ScanError) -> (usize, String) {
@@ -73,6 +51,9 @@ pub(crate) fn explain(text: &str, error: &ScanError) -> (usize, String) {
         ErrorKind::UnexpectedCharacter { character } if !character.is_control() => {
             "a value cannot begin with this character; put it in quotes"
         }
+        ErrorKind::FlowMappingValueAdjacentCollection => "a space is missing after the colon",
+        ErrorKind::CommentNotSeparated => "a space is missing before `#`",
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator => "a single `-` between brackets needs quotes",
         ErrorKind::RecursionLimitExceeded => crate::TOO_DEEP,
         _ => return (line, error.info()),
     };

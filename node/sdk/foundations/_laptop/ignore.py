@@ -79,14 +79,28 @@ def read(root: str, prefix: str) -> Patterns:
         raise ConfigurationError(f"cannot read {path}: it is not a file, or links to none; correct or remove it")
     for number, line in enumerate(text.read(path).split("\n"), 1):
         place = f"cannot read {path}: line {number}"
-        if not line.startswith("#") and re.search(r'\\[\w.*]|^"(.*")?\s*$', line):
-            remedy = "write / between directories, and no quotes"
-            raise ConfigurationError(f"{place}: this pattern would match nothing; {remedy}")
+        pattern = _as_meant(line, place)
         try:
-            patterns.add(line)
+            patterns.add(pattern)
         except ValueError as error:
             raise ConfigurationError(f"{place}: {error}; {FILE} uses the syntax of .gitignore") from None
     return patterns
+
+
+def _as_meant(line: str, place: str) -> str:
+    """A line in the syntax of git, for which ``./data`` and ``data # large`` would match nothing."""
+    if line.lstrip().startswith("#"):
+        return ""
+    pattern, *comment = re.split(r"(?<=[ \t])#", line, maxsplit=1)
+    if comment and re.match(r"[^\s#]", comment[0]):
+        why = "it is unclear whether # begins a comment; write a space after it, or \\# in a name"
+    elif re.search(r'\\[\w.*]|^".*"\s*$', pattern):
+        why = "this pattern would match nothing; write / between directories, and no quotes"
+    elif re.match(r"!?\.\./", pattern):
+        why = "this pattern would match nothing; name only paths below this file"
+    else:
+        return re.sub(r"^(!?)\./", r"\1/", pattern)
+    raise ConfigurationError(f"{place}: {why}")
 
 
 def excludes(above: Sequence[Patterns], path: str, is_directory: bool) -> bool:

@@ -194,7 +194,8 @@ def with_local_values(arguments: Sequence[str]) -> list[str]:
         if name == "--params" and not value.lstrip().startswith(("{", "[")):
             if os.path.isfile(value) and os.path.getsize(value) > _PARAMETERS_MAX:
                 raise ConfigurationError(f"{value} has more than 128 KiB; put it into the directory instead")
-            value = text.read(value)
+            start = "---\n" if value.lower().endswith((".yaml", ".yml")) else ""
+            value = start + text.read(value)
             if not value.strip():
                 continue
         elif name in ("--packages", "--checkpoint", "--chdir"):

@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-import re
+import codecs
 from typing import Sequence
 
 from .._errors import ConfigurationError
 
 # Maximum number of paths in one message.
 _NAMED_MAX = 5
-_ENCODINGS = [
-    (rb"\xff\xfe\0\0|[\x01-\x7f]\0\0\0", "utf-32-le"),
-    (rb"\0\0\xfe\xff|\0\0\0[\x01-\x7f]", "utf-32-be"),
-    (rb"\xff\xfe|[\x01-\x7f]\0", "utf-16-le"),
-    (rb"\xfe\xff|\0[\x01-\x7f]", "utf-16-be"),
-]
 
 
 def decode(data: bytes) -> str:
@@ -22,26 +16,17 @@ def decode(data: bytes) -> str:
 
     :raises ValueError: it is no text.
     """
-    encoding = next((name for start, name in _ENCODINGS if re.match(start, data)), None)
+    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        text = data.decode(encoding) if encoding else "\n".join(map(_utf8_line, enumerate(data.split(b"\n"), 1)))
-    except UnicodeDecodeError:
-        text = "\0"
+        text = data.decode("utf-16" if is_wide else "utf-8")
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise ValueError(f"line {line} is not UTF-8 text; save it as UTF-8") from None
     # A line in UTF-8 that was appended to UTF-16 would be read as Chinese.
-    if "\0" in text or (encoding == "utf-16-le" and data.startswith(b"\xff\xfe") and data.endswith(b"\n")):
-        raise ValueError("it is not a text, or it mixes encodings; save it as UTF-8")
+    if "\0" in text or (data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n")):
+        raise ValueError("it is not a text in UTF-8 or UTF-16, or it mixes encodings; save it as UTF-8")
     text = text.lstrip("\ufeff").rstrip("\x1a").replace("\n\ufeff", "\n")
     return text.replace("\r\n" if "\n" in text else "\r", "\n")
-
-
-def _utf8_line(numbered: tuple[int, bytes]) -> str:
-    number, line = numbered
-    try:
-        return line.decode()
-    except UnicodeDecodeError as error:
-        if re.search(rb"(^|[ \t]|\xef\xbb\xbf)#", line[: error.start]):
-            return line[: error.start].decode() + line[error.start :].decode("cp1252", "replace")
-        raise ValueError(f"line {number} is not UTF-8 text; save it as UTF-8") from None
 
 
 def read(path: str) -> str:

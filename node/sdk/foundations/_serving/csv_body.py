@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from typing import Any, Collection
 
 _QUOTED = re.compile(r'"[^"]*"')
+_WITH_COMMA = re.compile(r"[-+]?(\d+|[1-9]\d{0,2}(\.\d{3})+)(,\d+)?([eE][-+]?\d+)?")
 
 
 def read(body: bytes, names: Collection[Any] = ()) -> dict:
@@ -25,21 +26,17 @@ def read(body: bytes, names: Collection[Any] = ()) -> dict:
     """
     is_utf16 = body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        lines = _lines(body.decode("utf-16" if is_utf16 else "utf-8-sig").lstrip("\r\n"), names)
+        separator, lines = _lines(body.decode("utf-16" if is_utf16 else "utf-8-sig").lstrip("\r\n"), names)
     except UnicodeDecodeError as error:
         line = body.count(b"\n", 0, error.start) + 1
         raise RequestError("line {} of the CSV is not UTF-8; save it as UTF-8".format(line)) from None
-    # Spreadsheets end with empty rows. In a single column, "" is how a missing value is written.
-    while lines and lines[-1][1] != [""] and _is_empty(lines[-1][1]):
-        lines.pop()
+    # In a single column, "" is how a missing value is written.
+    lines = [(number, cells) for number, cells in lines if not _is_empty(cells)]
     if len(lines) < 2:
         raise RequestError("the CSV needs a line with the names of the columns, and a line for each record")
     (_, header), *records = lines
     header = [name if name in names else name.strip() or UNNAMED + str(place) for place, name in enumerate(header)]
     for number, cells in records:
-        if cells != [""] and _is_empty(cells):
-            text = "line {} of the CSV is empty; remove it, or send a record without any value as JSON"
-            raise RequestError(text.format(number))
         if len(cells) != len(header):
             text = "line {} of the CSV has {} values, but the header has {}; put values with a separator in quotes"
             raise RequestError(text.format(number, len(cells), len(header)))
@@ -50,15 +47,27 @@ def read(body: bytes, names: Collection[Any] = ()) -> dict:
     columns = {name: cells for name, cells in columns.items() if any(cells) or not name.startswith(UNNAMED)}
     if not any(name in names for name in columns):
         _check_header(columns)
-    return columns
+    return _with_decimal_points(columns) if separator == ";" else columns
+
+
+def _with_decimal_points(columns: dict) -> dict:
+    """Where the comma is the decimal mark, a point separates thousands. Columns with any text stay as they are."""
+    numeric = {
+        name: cells
+        for name, cells in columns.items()
+        if all(_WITH_COMMA.fullmatch(cell.strip()) or cell.strip().lower() in MISSING_WORDS for cell in cells if cell)
+    }
+    if not any("," in cell for cells in numeric.values() for cell in cells):
+        return columns
+    return {**columns, **{name: [it.replace(".", "").replace(",", ".") for it in numeric[name]] for name in numeric}}
 
 
 def _is_empty(cells: list) -> bool:
     return len(cells) != 1 and not any(cell.strip() for cell in cells)
 
 
-def _lines(text: str, names: Collection[Any]) -> list:
-    """The number and the cells of each line."""
+def _lines(text: str, names: Collection[Any]) -> tuple:
+    """The separator, and the number and the cells of each line."""
     header = _QUOTED.sub("", text[:100_000]).partition("\n")[0].partition("\r")[0]
     if header.lower().startswith("sep=") and len(header) == 5:
         separator, skipped = header[4], 1
@@ -70,7 +79,7 @@ def _lines(text: str, names: Collection[Any]) -> list:
     is_spaced = separator + " " in header
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator, skipinitialspace=is_spaced, strict=True)
     try:
-        return [(reader.line_num, cells) for cells in reader][skipped:]
+        return separator, [(reader.line_num, cells) for cells in reader][skipped:]
     except csv.Error as error:
         raise RequestError("line {} of the CSV has wrong quotes: {}".format(reader.line_num, error)) from None
 

@@ -56,7 +56,10 @@ export async function request(method, url, { body, signal, prefix = API, timeout
 export const send = async (method, url, body, signal) =>
   parseResponse(await (await request(method, url, { body, signal })).text());
 export const get = (url, signal) => send('GET', url, undefined, signal);
-export const search = (body, signal) => send('POST', '/search', body, signal);
+// The page shows the times of this computer. The first use of `Intl` is slow, so only a filter with a time asks it.
+const zoneOf = (filter = '') =>
+  /submitted|started|ended/.test(filter) ? Intl.DateTimeFormat().resolvedOptions().timeZone : undefined;
+export const search = (body, signal) => send('POST', '/search', { ...body, timezone: zoneOf(body.filter) }, signal);
 export const mlflow = async (method, url, body, signal) =>
   (await request(method, url, { body, signal, prefix: '/api/2.0/mlflow' })).json();
 

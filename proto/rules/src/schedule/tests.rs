@@ -248,14 +248,16 @@ fn a_past_tick_is_found_by_its_time_or_its_date() {
         ("0 0 * * *", "2026-06-01", Some("2026-06-01T00:00:00+02:00")),
         ("0 2 * * *", "2026-06-01T00:00:00Z", Some("2026-06-01T02:00:00+02:00")),
         ("0 * * * *", "2026-06-01 07:00", Some("2026-06-01T07:00:00+02:00")),
-        ("0 * * * *", "Sun 2026-10-25 02:00:00 CET", Some("2026-10-25T02:00:00+01:00")),
+        ("0 * * * *", "2026-10-25T02:00:00+01:00", Some("2026-10-25T02:00:00+01:00")),
         ("0 * * * *", "2026-06-01", None),
         ("0 2 * * *", "2026-06-01 03:00", None),
         ("0 2 * * SUN", "2026-06-01", None),
         ("0 2 * * *", "2026-11-01", None),
     ] {
         let timetable = Timetable::new(pattern, BERLIN).unwrap();
-        let found = timetable.find_tick(text, now).ok().map(|tick| timetable.rfc3339(tick));
+        let start = Timetable::parse_time(text, BERLIN).unwrap();
+        let length = if text.contains(':') { 1_000 } else { 86_400_000 };
+        let found = timetable.find_tick(text, start..start + length, now).ok().map(|tick| timetable.rfc3339(tick));
         assert_eq!(found.as_deref(), expected, "{text} of {pattern}");
     }
 }

@@ -215,7 +215,7 @@ options! {
         ),
         /// Secret that the job receives as an environment variable (see fnode secret set); repeatable
         "secret" "NAME" => list!(secrets, values::secret_name, String::clone),
-        /// Parameters for the job: a JSON file, or JSON text. The job can read them from a file
+        /// Parameters for the job: a file in JSON or YAML, or JSON text. The job can read them from a file
         "params" "FILE|JSON" => field!(params, text, String::clone),
         /// Give the job only the files of DIR that match, for example train.py or src/. params.yaml:train gives one key of
         /// a file; repeatable

@@ -5,8 +5,6 @@ pub mod duration;
 pub mod moment;
 pub mod near;
 
-use std::time::UNIX_EPOCH;
-
 use crate::error::ErrorBody;
 pub use brief::{QUOTED_MAX, START_KEPT, brief};
 
@@ -14,15 +12,6 @@ pub use brief::{QUOTED_MAX, START_KEPT, brief};
 #[must_use]
 pub fn shortened(text: &str, max: usize) -> String {
     text.char_indices().nth(max).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
-}
-
-/// Parses a date in UTC, with or without the time and its seconds. Returns milliseconds since 1970.
-#[must_use]
-pub fn parse_time(text: &str) -> Option<u64> {
-    let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');
-    let parse = |end| humantime::parse_rfc3339_weak(&format!("{text}{end}")).ok();
-    let time = ["", ":00", " 00:00:00"].into_iter().find_map(parse)?;
-    time.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
 }
 
 /// Checks a name that becomes a part of paths and addresses.

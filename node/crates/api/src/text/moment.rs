@@ -1,7 +1,12 @@
-//! Reads the future times that people type, such as `2027-03-01 9:00`, `tomorrow 6pm`, `1 Mar 23:59 AoE` and `+2h`.
-//! It refuses what could mean two times.
+//! The one reader of the times that people type, such as `2027-03-01 9:00`, `tomorrow 6pm`, `1 Mar 23:59 AoE`, `+2h` and
+//! `3d ago`. It refuses what could mean two times.
 
-use proto::schedule::{TimeError, Timetable};
+use std::ops::Range;
+
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use proto::schedule::{TimeError, find_zone};
 
 use super::duration::{self, CapitalM};
 
@@ -11,7 +16,7 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const MONTHS: &str = "january february march april may june july august september october november december";
 /// 1970 began on a Thursday.
 const WEEKDAYS: &str = "thursday friday saturday sunday monday tuesday wednesday";
-const NO_TIME: &str = "not a time; write for example \"2027-03-01 09:00\", \"tomorrow 18:00\", +2h or now";
+const NO_TIME: &str = "not a time; write for example \"2027-03-01 09:00\", \"tomorrow 18:00\", +2h, \"3d ago\" or now";
 
 /// What a date without a time of day means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,9 +26,24 @@ pub enum WholeDay {
     End,
 }
 
+/// Whether `monday` and `1 March` mean the last such day or the next one. Today counts for both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tense {
+    Past,
+    Future,
+}
+
+/// The day, the minute or the second that a text names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimeSpan {
+    /// In milliseconds since 1970.
+    pub range: Range<u64>,
+    pub is_day: bool,
+}
+
 /// The clocks of a time zone.
 #[derive(Clone, Debug)]
-pub struct WallClock(Timetable);
+pub struct WallClock(TimeZone);
 
 /// The parts of a text. Its *civil* times are the readings of a clock, counted like UTC in milliseconds since 1970.
 #[derive(Default)]
@@ -34,6 +54,7 @@ struct TypedTime {
     weekday: Option<i64>,
     days_ahead: Option<i64>,
     of_day_ms: Option<i64>,
+    has_seconds: bool,
     offset_ms: Option<i64>,
     zone: Option<WallClock>,
     abbreviation: Option<String>,
@@ -43,56 +64,86 @@ impl WallClock {
     /// # Errors
     /// There is no such zone.
     pub fn new(zone: &str) -> Result<Self, TimeError> {
-        Timetable::new("0 0 * * *", zone).map(Self)
+        find_zone(zone).map(Self)
+    }
+
+    #[must_use]
+    pub fn utc() -> Self {
+        Self(TimeZone::UTC)
     }
 
     #[must_use]
     pub fn zone(&self) -> &str {
-        self.0.zone()
+        self.0.iana_name().unwrap_or("UTC")
     }
 
     /// A time such as `Mon 2027-03-01 09:00 CET`, which [`Self::parse`] reads again.
     #[must_use]
     pub fn show(&self, unix_ms: u64) -> String {
-        self.0.local(unix_ms).replacen(":00 ", " ", 1)
+        let Ok(time) = Timestamp::from_millisecond(unix_ms.cast_signed()) else { return String::new() };
+        time.to_zoned_datetime(self.0.clone()).strftime("%a %F %T %Z").to_string().replacen(":00 ", " ", 1)
     }
 
-    /// Returns milliseconds since 1970.
+    /// Reads the start or the end of something that is planned. Returns milliseconds since 1970.
     ///
     /// # Errors
     /// The cause and the remedy.
     pub fn parse(&self, text: &str, now_unix_ms: u64, whole_day: WholeDay) -> Result<u64, String> {
-        if let Some(later) = from_now(text.trim()) {
-            return later.map(|ms| now_unix_ms.saturating_add(ms));
+        let TimeSpan { range, is_day } = self.span(text, now_unix_ms, Tense::Future)?;
+        Ok(match whole_day {
+            WholeDay::End if is_day => range.end,
+            WholeDay::Start if is_day && range.contains(&now_unix_ms) => now_unix_ms,
+            _ => range.start,
+        })
+    }
+
+    /// # Errors
+    /// The cause and the remedy.
+    pub fn span(&self, text: &str, now_unix_ms: u64, tense: Tense) -> Result<TimeSpan, String> {
+        if let Some(later_ms) = from_now(text.trim()) {
+            let start = now_unix_ms.saturating_add_signed(later_ms?);
+            return Ok(TimeSpan { range: start..start.saturating_add(1_000), is_day: false });
         }
         let typed = TypedTime::read(&text.to_lowercase()).ok_or(NO_TIME)?;
+        if typed.offset_ms.is_some() && (typed.abbreviation.is_some() || typed.zone.is_some()) {
+            return Err(NO_TIME.to_owned());
+        }
         let clock = typed.zone.as_ref().unwrap_or(self);
         let now = now_unix_ms.cast_signed();
         let civil_now = typed.offset_ms.map(|offset| now + offset).or_else(|| clock.civil(now)).ok_or(NO_TIME)?;
-        let day = typed.day(civil_now - civil_now.rem_euclid(DAY_MS))?;
-        let civil = day + typed.of_day_ms.unwrap_or(if whole_day == WholeDay::End { DAY_MS } else { 0 });
-        let at = match typed.offset_ms {
-            Some(_) if typed.abbreviation.is_some() || typed.zone.is_some() => return Err(NO_TIME.to_owned()),
-            Some(offset) => civil - offset,
-            None => clock.only_instant(civil, typed.abbreviation.as_deref())?,
+        let day = typed.day(civil_now - civil_now.rem_euclid(DAY_MS), tense)?;
+        let instant = |civil: i64| match typed.offset_ms {
+            Some(offset) => Ok(civil - offset),
+            None if typed.of_day_ms.is_none() && typed.abbreviation.is_none() => clock.first_instant(civil),
+            None => clock.only_instant(civil, typed.abbreviation.as_deref()),
         };
-        let is_today =
-            typed.of_day_ms.is_none() && whole_day == WholeDay::Start && (day..day + DAY_MS).contains(&civil_now);
-        u64::try_from(if is_today { now } else { at }).map_err(|_| NO_TIME.to_owned())
+        let start = instant(day + typed.of_day_ms.unwrap_or(0))?;
+        let end = match typed.of_day_ms {
+            None => instant(day + DAY_MS)?,
+            Some(_) => start + if typed.has_seconds { 1_000 } else { MINUTE_MS },
+        };
+        let range = start.max(0).cast_unsigned()..end.max(0).cast_unsigned();
+        Ok(TimeSpan { range, is_day: typed.of_day_ms.is_none() })
     }
 
     fn civil(&self, unix_ms: i64) -> Option<i64> {
-        read_civil(self.0.rfc3339(u64::try_from(unix_ms).ok()?).get(..19)?)
+        civil_ms(self.0.to_datetime(Timestamp::from_millisecond(unix_ms).ok()?))
+    }
+
+    /// In some zones, the clocks skip or repeat midnight.
+    fn first_instant(&self, civil: i64) -> Result<i64, String> {
+        let found = self.0.to_ambiguous_timestamp(date_time(civil)?).compatible();
+        found.map(Timestamp::as_millisecond).map_err(|_| NO_TIME.to_owned())
     }
 
     fn only_instant(&self, civil: i64, abbreviation: Option<&str>) -> Result<i64, String> {
-        // All zones are a number of quarters of an hour away from UTC.
-        let near = (-60..=60).map(|quarters| civil + quarters * 15 * MINUTE_MS);
-        let mut all: Vec<i64> = near.filter(|&at| self.civil(at) == Some(civil)).collect();
         let zone = self.zone();
-        if all.is_empty() {
-            return Err(format!("the clocks of {zone} skip this time; write an earlier or a later one"));
-        }
+        let offsets = match self.0.to_ambiguous_timestamp(date_time(civil)?).offset() {
+            AmbiguousOffset::Unambiguous { offset } => vec![offset],
+            AmbiguousOffset::Fold { before, after } => vec![before, after],
+            _ => return Err(format!("the clocks of {zone} skip this time; write an earlier or a later one")),
+        };
+        let mut all = Vec::from_iter(offsets.iter().map(|offset| civil - i64::from(offset.seconds()) * 1_000));
         let shown = |at: i64| self.show(at.cast_unsigned());
         all.retain(|&at| abbreviation.is_none_or(|it| shown(at).to_lowercase().ends_with(&format!(" {it}"))));
         match all[..] {
@@ -101,29 +152,38 @@ impl WallClock {
                 Err(format!("{zone} has this time twice; write \"{}\" or \"{}\"", shown(first), shown(second)))
             }
             [] => Err(format!(
-                "{} is not the time of {zone} on that day; write an offset such as -05:00, or use --timezone",
+                "{} is not the time of {zone} on that day; write an offset such as -05:00, or a zone such as Asia/Tokyo",
                 abbreviation.unwrap_or_default().to_uppercase()
             )),
         }
     }
 }
 
-/// The milliseconds of `now`, `+2h`, `now+2h` and `in 2 hours`. `None` for other texts.
-fn from_now(text: &str) -> Option<Result<u64, String>> {
+/// The milliseconds of `now`, `+2h`, `now+2h`, `in 2 hours`, `-2h` and `2 hours ago`. `None` for other texts.
+fn from_now(text: &str) -> Option<Result<i64, String>> {
     let small = text.to_ascii_lowercase();
     if small == "now" {
         return Some(Ok(0));
     }
-    let start = ["now+", "now +", "+", "in "].into_iter().find(|start| small.starts_with(start))?;
-    let length = &text[start.len()..];
+    let after = |starts: &[&str]| starts.iter().find(|it| small.starts_with(**it)).map(|start| &text[start.len()..]);
+    let ago = small.strip_suffix(" ago").map(|length| &text[..length.len()]);
+    let (sign, length) = match after(&["now+", "now +", "+", "in "]) {
+        Some(length) => (1, length),
+        None => (-1, after(&["now-", "now -", "-"]).or(ago)?),
+    };
     if !length.contains(char::is_alphabetic) {
         return Some(Err("the unit is missing; write for example +30m or +2h".to_owned()));
     }
-    Some(duration::parse(length, CapitalM::Unclear).map(|it| it.as_secs().saturating_mul(1_000)))
+    let length = duration::parse(length, CapitalM::Unclear);
+    Some(length.map(|length| sign * i64::try_from(length.as_millis()).unwrap_or(i64::MAX)))
 }
 
-fn read_civil(text: &str) -> Option<i64> {
-    Timetable::parse_time(text, "UTC").ok().map(u64::cast_signed)
+fn civil_ms(time: DateTime) -> Option<i64> {
+    TimeZone::UTC.to_timestamp(time).ok().map(Timestamp::as_millisecond)
+}
+
+fn date_time(civil: i64) -> Result<DateTime, String> {
+    Ok(TimeZone::UTC.to_datetime(Timestamp::from_millisecond(civil).map_err(|_| NO_TIME)?))
 }
 
 fn number(text: &str) -> Option<i64> {
@@ -160,6 +220,7 @@ impl TypedTime {
         match word {
             "at" => Some(()),
             "today" => once(&mut self.days_ahead, 0),
+            "yesterday" => once(&mut self.days_ahead, -1),
             "tomorrow" => once(&mut self.days_ahead, 1),
             "noon" => self.add_clock("12:00"),
             "aoe" => self.add_offset("-12"),
@@ -194,6 +255,7 @@ impl TypedTime {
             word.split_at(word.find(|c: char| c.is_alphabetic() || "+-".contains(c)).unwrap_or(word.len()));
         let whole_seconds = clock.split_once('.').filter(|(it, _)| it.len() >= 7).map_or(clock, |(whole, _)| whole);
         let parts = whole_seconds.split(':').map(number).collect::<Option<Vec<_>>>()?;
+        self.has_seconds = parts.len() == 3;
         let (hour, seconds) = match parts[..] {
             [hour] => (hour, 0),
             [hour, minute @ 0..60] => (hour, minute * 60),
@@ -219,27 +281,31 @@ impl TypedTime {
     }
 
     /// The civil time at which its day begins.
-    fn day(&self, today: i64) -> Result<i64, String> {
+    fn day(&self, today: i64, tense: Tense) -> Result<i64, String> {
         let is_weekday = |day: &i64| self.weekday.is_none_or(|weekday| (day / DAY_MS) % 7 == weekday);
         let has_date = !self.numbers.is_empty() || self.month.is_some();
         let day = match self.days_ahead {
             Some(_) if has_date => return Err(NO_TIME.to_owned()),
             Some(days) => today + days * DAY_MS,
-            None if has_date => self.date(today)?,
+            None if has_date => self.date(today, tense)?,
+            None if tense == Tense::Past => (0..7).map(|days| today - days * DAY_MS).find(is_weekday).ok_or(NO_TIME)?,
             None => (0..7).map(|days| today + days * DAY_MS).find(is_weekday).ok_or(NO_TIME)?,
         };
         Some(day).filter(is_weekday).ok_or_else(|| "that date is on another weekday; correct one of them".to_owned())
     }
 
-    fn date(&self, today: i64) -> Result<i64, String> {
-        let of = |year: i64, month: i64, day: i64| read_civil(&format!("{year:04}-{month:02}-{day:02}T00:00:00"));
+    fn date(&self, today: i64, tense: Tense) -> Result<i64, String> {
+        let of = |year: i64, month: i64, day: i64| {
+            civil_ms(Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?.into())
+        };
         let numbers: Vec<i64> = self.numbers.iter().filter_map(|it| number(it)).collect();
         let found = match (self.month, &numbers[..]) {
             (Some(month), &[year @ 1970..=9999, day] | &[day, year @ 1970..=9999])
             | (None, &[year @ 1970..=9999, month, day]) => of(year, month, day),
             (Some(month), &[day]) => {
                 let about = 1970 + today / DAY_MS / 366;
-                (about..about + 3).filter_map(|year| of(year, month, day)).find(|&it| it >= today)
+                let mut near = (about - 1..about + 3).filter_map(|year| of(year, month, day));
+                if tense == Tense::Past { near.rfind(|&it| it <= today) } else { near.find(|&it| it >= today) }
             }
             (None, &[day, month, year @ 1970..=9999]) if self.has_dots || day > 12 || day == month => {
                 of(year, month, day)
@@ -295,6 +361,26 @@ mod tests {
         assert_eq!(in_berlin("9:00", WholeDay::End).as_deref(), Ok("Sat 2027-02-27 08:00 UTC"));
         assert_eq!(in_berlin("2027-03-28", WholeDay::End).as_deref(), Ok("Sun 2027-03-28 22:00 UTC"));
         assert_eq!(in_berlin("2027-10-31 02:30 CEST", WholeDay::End).as_deref(), Ok("Sun 2027-10-31 00:30 UTC"));
+    }
+
+    #[test]
+    fn a_past_day_is_a_whole_day_of_the_zone() {
+        let span = |zone: &str, text: &str| {
+            let range = WallClock::new(zone).unwrap().span(text, NOW, Tense::Past).unwrap().range;
+            (WallClock::utc().show(range.start), (range.end - range.start).cast_signed())
+        };
+        for (zone, text, start, length) in [
+            ("Europe/Berlin", "today", "Fri 2027-02-26 23:00 UTC", DAY_MS),
+            ("Europe/Berlin", "yesterday", "Thu 2027-02-25 23:00 UTC", DAY_MS),
+            ("UTC", "monday", "Mon 2027-02-22 00:00 UTC", DAY_MS),
+            ("UTC", "1 March", "Sun 2026-03-01 00:00 UTC", DAY_MS),
+            ("Europe/Berlin", "2026-10-25", "Sat 2026-10-24 22:00 UTC", 25 * HOUR_MS),
+            ("America/Santiago", "2026-09-06", "Sun 2026-09-06 04:00 UTC", 23 * HOUR_MS),
+            ("Asia/Tokyo", "2027-01-05 21:00", "Tue 2027-01-05 12:00 UTC", MINUTE_MS),
+            ("UTC", "2 hours ago", "Fri 2027-02-26 21:30 UTC", 1_000),
+        ] {
+            assert_eq!(span(zone, text), (start.to_owned(), length), "{text}");
+        }
     }
 
     #[test]

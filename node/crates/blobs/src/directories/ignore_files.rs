@@ -31,20 +31,38 @@ pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
     let mut patterns = GitignoreBuilder::new(directory);
     let invalid = |place: String, error| refuse(format!("{place}{error}; {IGNORE_FILE} uses the syntax of .gitignore"));
     for (index, line) in proto::text::decode(&bytes).map_err(refuse)?.lines().enumerate() {
-        if is_of_windows(line) {
-            let why = "this pattern would match nothing; write / between directories, and no quotes";
-            return Err(refuse(format!("line {}: {why}", index + 1)));
-        }
-        patterns.add_line(None, line).map_err(|error| invalid(format!("line {}: ", index + 1), error))?;
+        let pattern = as_meant(line).map_err(|why| refuse(format!("line {}: {why}", index + 1)))?;
+        patterns.add_line(None, &pattern).map_err(|error| invalid(format!("line {}: ", index + 1), error))?;
     }
     patterns.build().map_err(|error| invalid(String::new(), error))
+}
+
+/// A line in the syntax of git, for which `./data` and `data # large` would match nothing.
+fn as_meant(line: &str) -> Result<String, &'static str> {
+    if line.trim_start().starts_with('#') {
+        return Ok(String::new());
+    }
+    let is_comment = |at: &usize| line[..*at].ends_with([' ', '\t']);
+    let (pattern, comment) =
+        line.split_at(line.match_indices('#').map(|it| it.0).find(is_comment).unwrap_or(line.len()));
+    if comment.chars().nth(1).is_some_and(|next| !next.is_whitespace() && next != '#') {
+        return Err("it is unclear whether # begins a comment; write a space after it, or \\# in a name");
+    }
+    let (sign, path) = pattern.split_at(pattern.starts_with('!').into());
+    if is_of_windows(pattern) {
+        Err("this pattern would match nothing; write / between directories, and no quotes")
+    } else if path.starts_with("../") {
+        Err("this pattern would match nothing; name only paths below this file")
+    } else {
+        Ok(path.strip_prefix("./").map_or_else(|| pattern.to_owned(), |below| format!("{sign}/{below}")))
+    }
 }
 
 /// Whether a pattern has backslashes between directories, or the quotes that `echo` of Windows writes.
 fn is_of_windows(line: &str) -> bool {
     let starts_name = |rest: &str| rest.starts_with(|it: char| it.is_alphanumeric() || "._*".contains(it));
     let is_quoted = line.starts_with('"') && line.trim_end().ends_with('"');
-    !line.starts_with('#') && (is_quoted || line.split('\\').skip(1).any(starts_name))
+    is_quoted || line.split('\\').skip(1).any(starts_name)
 }
 
 /// Whether the patterns of the directories above `path` exclude it. The innermost directory is the last, and decides.

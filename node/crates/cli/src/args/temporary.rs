@@ -45,7 +45,8 @@ fn until(text: &str) -> Result<u64, String> {
     let at = if let Some(seconds) = text.strip_prefix('@') {
         seconds.parse::<u64>().ok().map(|seconds| seconds.saturating_mul(1_000))
     } else if text.contains(['-', ':']) {
-        api::text::parse_time(text)
+        let span = api::text::moment::WallClock::utc().span(text, now, api::text::moment::Tense::Future);
+        span.ok().map(|span| span.range.start)
     } else {
         Some(now + values::lifetime(text)?.as_secs() * 1_000)
     };

@@ -384,6 +384,7 @@ fn job_text(job: &JobDetails, link: String, change: Option<&ExperimentChange>) -
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
         ("params given", track::given_params(job)),
         ("params", track::params(job)),
+        ("left out", job.settings_left_out.join("\n")),
         ("metrics", metrics_hint::for_details(job).unwrap_or_else(|| track::metrics(&line.tracking.metrics))),
         previous,
         changed,

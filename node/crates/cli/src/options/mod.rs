@@ -88,7 +88,7 @@ pub(crate) fn note_replaced(earlier: &SubmitRequest, given: &Options) {
     }
 }
 
-/// The parameters from JSON text, or from a file with JSON.
+/// The parameters from JSON text, or from a file with JSON or YAML. A laptop sends YAML as text after a line `---`.
 fn params(given: &str) -> Result<String, CliError> {
     // An empty file means that there are no parameters. Readers of the parameters have the same rule.
     let checked = |name: &str, text: String| match serde_json::from_str::<serde_json::Map<String, _>>(&text) {
@@ -100,15 +100,33 @@ fn params(given: &str) -> Result<String, CliError> {
     if given.trim_start().starts_with(['{', '[']) {
         return checked("--params", given.to_owned());
     }
+    if let Some(text) = given.strip_prefix("---\n") {
+        return params_of_yaml("--params", text);
+    }
     let path = Path::new(given);
-    let remedy = r#"use a file with JSON, or JSON text such as '{"lr": 0.1}'"#;
+    let remedy = r#"use a file with JSON or YAML, or JSON text such as '{"lr": 0.1}'"#;
     let refuse = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
     let size = std::fs::metadata(path).map_err(refuse)?.len();
     if size > PARAMS_MAX {
         let what = format!("{given} has {}, more than {}", ByteSize(size), ByteSize(PARAMS_MAX));
         return Err(CliError::usage(what, "put it into the directory instead"));
     }
-    checked(given, super::text_file::read(path, u64::MAX, remedy)?)
+    let text = super::text_file::read(path, u64::MAX, remedy)?;
+    let is_yaml = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
+    if is_yaml { params_of_yaml(given, &text) } else { checked(given, text) }
+}
+
+fn params_of_yaml(name: &str, text: &str) -> Result<String, CliError> {
+    let plain = |_: &[&str], text: &str| match text.trim_start_matches(['-', '+']).to_lowercase().as_str() {
+        ".inf" | ".nan" => yaml::Plain::Refused("the job gets JSON, which lacks this number; write it in quotes"),
+        _ => yaml::Plain::Typed,
+    };
+    match yaml::parse_with(text, &name, yaml::Rules { plain, ..yaml::Rules::TYPED }) {
+        Ok(yaml::Value::Null) => Ok(String::new()),
+        Ok(values @ yaml::Value::Map(_)) => Ok(serde_json::Value::from(values).to_string()),
+        Ok(_) => Err(CliError::usage(format!("{name} has no keys with values"), "write for example lr: 0.1")),
+        Err(error) => Err(CliError::Wrong(error.0)),
+    }
 }
 
 #[cfg(test)]
@@ -125,5 +143,9 @@ mod tests {
         assert!(params("{").is_err() && params("/no/such/file").is_err());
         std::fs::write(&file, "lr: 1").unwrap();
         assert!(params(file.to_str().unwrap()).is_err());
+        let file = file.with_extension("yaml");
+        std::fs::write(&file, "train:\n  lr: 1e-3\n").unwrap();
+        assert_eq!(params(file.to_str().unwrap()).unwrap(), r#"{"train":{"lr":0.001}}"#);
+        assert_eq!(params("---\nlr: 1").unwrap(), r#"{"lr":1}"#);
     }
 }

@@ -143,9 +143,15 @@ fn need(rows: &[Vec<Cell>], at: usize) -> ColumnNeed {
         _ => ColumnRank::Usual(is_equal.into()),
     };
     let full = texts.iter().map(|text| width_of(text)).max().unwrap_or(0).max(1);
-    let has_times = !SENTENCES.contains(&title) && cells.iter().any(|cell| api::text::parse_time(cell).is_some());
+    let has_times = !SENTENCES.contains(&title) && cells.iter().any(|cell| is_time(cell));
     let is_empty = at > 0 && cells.iter().all(String::is_empty);
     ColumnNeed { rank, full, is_whole: has_times || WHOLE.contains(&title), is_empty }
+}
+
+/// Whether a cell is a date that a command has written, with or without its time.
+fn is_time(cell: &str) -> bool {
+    let shape = cell.trim_end_matches(" UTC").replace(|letter: char| letter.is_ascii_digit(), "0");
+    ["0000-00-00", "0000-00-00 00:00", "0000-00-00 00:00:00"].contains(&shape.as_str())
 }
 
 /// The width of each column. It is 0 for those that are left out.

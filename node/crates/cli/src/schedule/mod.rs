@@ -19,6 +19,7 @@ use api::schedule::{
     AddScheduleRequest, RunScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo,
     check_name,
 };
+use api::text::moment::WholeDay;
 
 pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Printer) -> Result<Exit, CliError> {
     let details = match command {
@@ -42,7 +43,10 @@ pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, outpu
             return output.finish(&all, |all| describe::list(&all.schedules, output));
         }
         ScheduleCommand::Preview { pattern, timezone, start, count } => {
-            let after = requests::time(start.as_deref(), &timezone)?.unwrap_or(0).saturating_sub(1).to_string();
+            let after = requests::time(start.as_deref(), &timezone, WholeDay::Start)?
+                .unwrap_or(0)
+                .saturating_sub(1)
+                .to_string();
             let asked =
                 [("pattern", pattern), ("timezone", timezone), ("after_unix_ms", after), ("count", count.to_string())];
             let preview: SchedulePreview = client.get(&format!("/schedule-preview{}", query(&asked))).await?;

@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use api::text::moment::{Tense, WallClock, WholeDay};
 use proto::schedule::{TimeError, Timetable};
 
 use crate::args::{ScheduleOptions, SubmitArgs};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::options::of_values;
+use crate::output::time::now_unix_ms;
 use crate::pipeline::{Choices, chosen, request_of_file};
 use crate::submit::prepare::{WorkKind, prepare};
 use crate::submit::{self, changes, sbatch};
@@ -34,8 +36,8 @@ pub(super) async fn settings(
     Timetable::new(pattern.as_deref().unwrap_or("@daily"), zone).map_err(refuse)?;
     let mut settings = ScheduleSettings {
         pattern,
-        start_unix_ms: time(options.start.as_deref(), zone)?,
-        end_unix_ms: time(options.end.as_deref(), zone)?,
+        start_unix_ms: time(options.start.as_deref(), zone, WholeDay::Start)?,
+        end_unix_ms: time(options.end.as_deref(), zone, WholeDay::End)?,
         timezone: options.timezone,
         overlap: options.overlap,
         catch_up_s: options.catch_up,
@@ -135,8 +137,15 @@ async fn pipeline(
 }
 
 /// `none` becomes 0, which removes a limit.
-pub(super) fn time(text: Option<&str>, zone: &str) -> Result<Option<u64>, CliError> {
-    text.map(|text| if text == "none" { Ok(0) } else { Timetable::parse_time(text, zone).map_err(refuse) }).transpose()
+pub(super) fn time(text: Option<&str>, zone: &str, whole_day: WholeDay) -> Result<Option<u64>, CliError> {
+    let Some(text) = text else { return Ok(None) };
+    if text == "none" {
+        return Ok(Some(0));
+    }
+    let span = WallClock::new(zone).map_err(refuse)?.span(text, now_unix_ms(), Tense::Future);
+    let span = span.map_err(|why| CliError::Wrong(format!("{text:?}: {why}")))?;
+    // A tick at the end itself still runs.
+    Ok(Some(if span.is_day && whole_day == WholeDay::End { span.range.end - 1 } else { span.range.start }))
 }
 
 fn refuse(error: TimeError) -> CliError {

@@ -108,6 +108,26 @@ pub(super) fn is_phase(cell: &str) -> bool {
     has(PHASES, cell)
 }
 
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// As in `0,5` and `1.000,25`.
+pub(super) fn has_decimal_comma(cell: &str) -> bool {
+    cell.split_once(',').is_some_and(|(whole, fraction)| {
+        is_digits(fraction) && (is_digits(whole.trim_start_matches('-')) || has_thousands_points(whole))
+    })
+}
+
+/// As in `1.500` and `1.000.000,25`.
+pub(super) fn has_thousands_points(cell: &str) -> bool {
+    let whole = cell.split(',').next().unwrap_or_default().trim_start_matches('-');
+    whole.split_once('.').is_some_and(|(first, others)| {
+        let is_group = |group: &str| group.len() == 3 && is_digits(group);
+        first.len() <= 3 && is_digits(first) && !first.starts_with('0') && others.split('.').all(is_group)
+    })
+}
+
 /// Also reads `85%`, `tensor(0.5, device='cpu')` and `0,5`. It does not guess what `1,234` means.
 pub(super) fn number(cell: &str, delimiter: u8) -> Option<f64> {
     cell.parse().ok().or_else(|| {

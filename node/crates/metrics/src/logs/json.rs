@@ -32,10 +32,13 @@ const START_MAX: usize = 256 << 10;
 const START_LINES_MAX: usize = 50;
 /// Maximum size of a line, and of a file that is read as a whole.
 const BLOCK: usize = 4 << 20;
+/// Maximum size of the state of a Trainer. That is about three million logged steps.
+const STATE_MAX: usize = 512 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 const NO_STEPS: &str = "its lines have no step with a usual metric; if it is a log, submit with --metrics FILE";
 const NO_NUMBERS: &str = "it is not valid JSON with named numbers; write for example {\"accuracy\": 0.9} in UTF-8";
+const NO_STATE: &str = "it is damaged, or has more than 512 MiB; log less often";
 const TOO_LARGE: &str = "it is one JSON value of more than 4 MiB; write one object in each line";
 
 /// What was read of JSON lines.
@@ -162,6 +165,8 @@ impl JsonLog {
         let refusal = |why| (log.is_named && is_json).then_some(why);
         if !(reason.is_last() && is_wanted && is_json) {
             return Err(refusal(NO_NUMBERS));
+        } else if log.version.len > BLOCK as u64 && log.name() == TRAINER_STATE {
+            return long_state(file).map(Self::Document).ok_or(Some(NO_STATE));
         } else if log.version.len.saturating_sub(from) > BLOCK as u64 {
             return Err(refusal(TOO_LARGE));
         }
@@ -256,19 +261,28 @@ fn parse(bytes: &[u8]) -> Option<Value> {
 }
 
 /// Python writes `NaN` and `Infinity`, which JSON lacks.
-fn quote_non_finite(mut rest: &str) -> String {
-    let (mut quoted, mut is_in_text, mut is_escaped) = (String::new(), false, false);
-    while let Some(letter) = rest.chars().next() {
-        if let Some(word) = ["NaN", "Infinity", "-Infinity"].into_iter().find(|it| !is_in_text && rest.starts_with(it))
-        {
-            quoted.extend(["\"", word, "\""]);
-            rest = &rest[word.len()..];
-        } else {
-            is_in_text ^= letter == '"' && !is_escaped;
-            is_escaped = letter == '\\' && !is_escaped;
-            quoted.push(letter);
-            rest = &rest[letter.len_utf8()..];
+fn quote_non_finite(text: &str) -> String {
+    proto::text::replace_non_finite(text, |word| format!("\"{word}\""))
+}
+
+/// The curves in the state of a Trainer, which grows with the training. It is parsed record by record.
+fn long_state(file: &File) -> Option<Vec<JsonPoint>> {
+    #[derive(Deserialize)]
+    struct TrainerState {
+        log_history: Vec<LoggedStep>,
+    }
+
+    #[derive(Deserialize)]
+    #[serde(from = "Value")]
+    struct LoggedStep(Option<JsonRecord>);
+
+    impl From<Value> for LoggedStep {
+        fn from(value: Value) -> Self {
+            Self(JsonRecord::of(&value))
         }
     }
-    quoted
+
+    let text = quote_non_finite(&String::from_utf8(read_at(file, 0, STATE_MAX).ok()?).ok()?);
+    let state: TrainerState = serde_json::from_str(&text).ok()?;
+    Some(records::curves(state.log_history.into_iter().filter_map(|step| step.0).collect()))
 }

@@ -509,16 +509,8 @@ fn read_positions(track: &Path) -> HashMap<String, LogPosition> {
 /// The content of `hparams.yaml`. Entries that only Python can read are left out.
 fn hyperparameters(file: &File) -> Value {
     let bytes = read_at(file, 0, YAML_MAX).ok().filter(|bytes| bytes.len() < YAML_MAX).unwrap_or_default();
-    yaml::parse_to_json(&bytes, "").unwrap_or_else(|_| {
-        let text = String::from_utf8_lossy(&bytes);
-        let lines: Vec<&str> = text.lines().collect();
-        let entries = lines.chunk_by(|_, next| next.starts_with([' ', '-']) || next.is_empty());
-        let parsed = entries.filter_map(|entry| match yaml::parse_to_json(entry.join("\n").as_bytes(), "") {
-            Ok(Value::Object(entry)) => Some(entry),
-            _ => None,
-        });
-        Value::Object(parsed.flatten().collect())
-    })
+    let text = proto::text::decode(&bytes).unwrap_or_default();
+    yaml::settings::parse(&text, "").unwrap_or_default().values
 }
 
 #[cfg(test)]

@@ -206,7 +206,7 @@ fn of_columns(fields: &[(String, &Value)], expectation: Expectation) -> Vec<Json
     points
 }
 
-fn curves(records: Vec<JsonRecord>) -> Vec<JsonPoint> {
+pub(super) fn curves(records: Vec<JsonRecord>) -> Vec<JsonPoint> {
     let mut steps = RecordSteps::new(&records);
     records.into_iter().flat_map(|record| record.into_points(&mut steps)).collect()
 }

@@ -62,6 +62,8 @@ struct LogTable<'a> {
     /// The bytes up to the end of the first header.
     header: Vec<u8>,
     delimiter: u8,
+    /// Whether one of the first rows has a number such as `0,5`.
+    has_decimal_commas: bool,
     parser: Option<Reader>,
     columns: Columns,
     columns_at: u64,
@@ -158,9 +160,19 @@ pub(super) fn end_of_rows(old: &[u8], file: &File, log: &LogFile, reason: Import
 impl<'a> LogTable<'a> {
     fn open(mut file: &'a File, log: &LogFile, reason: ImportReason) -> Option<Self> {
         file.rewind().ok()?;
-        let (header, parser, columns) = Default::default();
+        let (header, parser, columns, has_decimal_commas) = Default::default();
         let (lines, is_complete) = (BufReader::new(file), reason == ImportReason::Success);
-        let mut table = Self { lines, offset: 0, header, delimiter: b',', parser, columns, columns_at: 0, is_complete };
+        let mut table = Self {
+            lines,
+            offset: 0,
+            header,
+            delimiter: b',',
+            has_decimal_commas,
+            parser,
+            columns,
+            columns_at: 0,
+            is_complete,
+        };
         let mut start = Vec::new();
         while start.len() < TITLE_LINES_MAX
             && (table.offset < TITLE_MAX || start.len() < 2)
@@ -170,6 +182,8 @@ impl<'a> LogTable<'a> {
         }
         let at =
             table.find_header(&start, true).or_else(|| is_csv(log).then(|| table.find_header(&start, false))?)?;
+        table.has_decimal_commas =
+            start[at + 1..].iter().any(|line| table.cells(line).iter().any(|cell| columns::has_decimal_comma(cell)));
         table.header = start[..=at].concat();
         table.offset = table.lines.seek(SeekFrom::Start(table.header.len() as u64)).ok()?;
         table.columns_at = table.offset - start[at].len() as u64;
@@ -319,10 +333,18 @@ impl<'a> LogTable<'a> {
             return Vec::new();
         };
         let starts = std::iter::once(0).chain(ends.iter().copied());
-        starts
+        let mut cells: Vec<String> = starts
             .zip(&ends[..count])
             .map(|(start, &end)| String::from_utf8_lossy(&text[start..end]).trim().into())
-            .collect()
+            .collect();
+        // Where the comma is the decimal mark, a point separates thousands.
+        if self.delimiter == b';' && (self.has_decimal_commas || cells.iter().any(|it| columns::has_decimal_comma(it)))
+        {
+            for cell in cells.iter_mut().filter(|cell| columns::has_thousands_points(cell)) {
+                cell.retain(|letter| letter != '.');
+            }
+        }
+        cells
     }
 
     /// Adds the row that was read last, unless the job was submitted with it.

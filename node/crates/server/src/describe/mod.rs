@@ -447,6 +447,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.intact_outputs());
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
+        settings_left_out: group.settings_left_out(),
         env: rights::private::hide_function(spec.shown_variables(), &spec.user)
             .into_iter()
             .filter(|(name, _)| name != api::submit::CHOICES)

@@ -181,7 +181,7 @@ pub(crate) async fn run(
     let _running = turns::here("manual runs").await;
     let (stored, handle) = (own(&node, &name).await?, node.clone());
     let (runs, mut stored) = blocking(move || Ok::<_, NodeError>((stored.runs(&handle, &[])?, stored))).await?;
-    let tick = request.tick.map(|text| stored.timetable.find_tick(&text, unix_ms())).transpose()?;
+    let tick = request.tick.map(|text| past_tick(&stored.timetable, &text)).transpose()?;
     let start =
         stored.schedule.start_manually(&stored.history, unix_ms(), tick, |run| runs.state(run)).map_err(|verdict| {
             let message = format!("schedule {name} starts no run now: {}", describe::reason(&stored, &verdict));
@@ -190,6 +190,13 @@ pub(crate) async fn run(
     work::start_for(&node, &caller, &stored, &start, request.shell).await?;
     node.write_all(stored.record([start.row.clone()], &runs)).await?;
     blocking(move || describe::tick(&node, &stored, &start.row)).await.map(Json)
+}
+
+fn past_tick(timetable: &proto::schedule::Timetable, text: &str) -> Result<u64, ApiError> {
+    let span =
+        api::text::moment::WallClock::new(timetable.zone())?.span(text, unix_ms(), api::text::moment::Tense::Past);
+    let span = span.map_err(|why| ErrorBody::bad_input(format!("{text:?}: {why}"), "give the time of a tick"))?;
+    Ok(timetable.find_tick(text, span.range, unix_ms())?)
 }
 
 pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {

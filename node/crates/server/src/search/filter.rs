@@ -7,9 +7,11 @@
 //! ```
 
 use std::iter::Peekable;
+use std::ops::Range;
 
 use api::error::ErrorBody;
 use api::job::JobStatus;
+use api::text::moment::{Tense, WallClock};
 use proto::JobId;
 
 use super::row::{Keys, SearchColumn, SearchRow};
@@ -19,7 +21,9 @@ use crate::columns::cell::Cell;
 const TOKENS_MAX: usize = 4_100;
 const DEPTH_MAX: usize = 32;
 /// Longer symbols come first.
-const SYMBOLS: [&str; 10] = ["<=", ">=", "!=", "==", "=", "<", ">", "~", "(", ")"];
+const SYMBOLS: [&str; 13] = ["<=", ">=", "!=", "==", "≤", "≥", "≠", "=", "<", ">", "~", "(", ")"];
+/// A smaller number is no time in milliseconds since 1970, but for example a date without its dashes.
+const UNIX_MS_MIN: u64 = 100_000_000_000;
 /// Shorter words are not compared with ids.
 const ID_PREFIX_MIN: usize = 6;
 
@@ -34,6 +38,8 @@ pub(super) enum SearchFilter {
         text: String,
         number: Option<f64>,
     },
+    /// The time in this column is in the range of milliseconds since 1970.
+    During(SearchColumn, Range<u64>),
     /// One of these jobs, which are sorted.
     Ids(Vec<JobId>),
     Word(String),
@@ -44,21 +50,38 @@ enum Token {
     /// An operator, a parenthesis or a keyword.
     Symbol(&'static str),
     Word(String),
+    /// A word with quotes, which is meant as it is written.
+    Quoted(String),
 }
 
 struct FilterParser<'a> {
     tokens: Peekable<std::vec::IntoIter<Token>>,
     keys: &'a Keys,
+    clock: &'a WallClock,
 }
 
 impl SearchFilter {
-    pub(super) fn parse(text: &str, keys: &Keys) -> Result<Self, ErrorBody> {
+    pub(super) fn parse(text: &str, keys: &Keys, clock: &WallClock) -> Result<Self, ErrorBody> {
         if text.trim().is_empty() {
             return Ok(Self::All(Vec::new()));
         }
-        let mut parser = FilterParser { tokens: tokens(text)?.into_iter().peekable(), keys };
+        let mut parser = FilterParser { tokens: tokens(text)?.into_iter().peekable(), keys, clock };
         let filter = parser.any(0)?;
         parser.tokens.next().map_or(Ok(filter), |_| Err(invalid("a ) has no matching (")))
+    }
+
+    /// Fails if a text is compared with a column that `has_only_numbers`.
+    pub(super) fn check_texts(&self, has_only_numbers: &dyn Fn(SearchColumn) -> bool) -> Result<(), ErrorBody> {
+        match self {
+            Self::Any(filters) | Self::All(filters) => {
+                filters.iter().try_for_each(|it| it.check_texts(has_only_numbers))
+            }
+            Self::Not(filter) => filter.check_texts(has_only_numbers),
+            Self::Compare { column, operator, text, number: None } if *operator != "~" && has_only_numbers(*column) => {
+                Err(no_number(text))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether the filter asks for exactly this id.
@@ -78,6 +101,9 @@ impl SearchFilter {
             Self::Exists(column) => row.get(*column).is_some(),
             Self::Compare { column, operator, text, number } => {
                 row.get(*column).is_some_and(|cell| compare(&cell, operator, text, *number))
+            }
+            Self::During(column, range) => {
+                matches!(row.get(*column), Some(Cell::Number(time)) if range.contains(&(time as u64)))
             }
             Self::Ids(ids) => ids.binary_search(&row.id).is_ok(),
             Self::Word(word) => {
@@ -153,7 +179,10 @@ impl FilterParser<'_> {
                 if self.accept(")") { Ok(filter) } else { Err(invalid("a ( is not closed")) }
             }
             Some(Token::Symbol(symbol)) => Err(invalid(&format!("a condition is missing before \"{symbol}\""))),
-            Some(Token::Word(word)) => self.condition(word),
+            Some(Token::Word(word)) if !word.contains(char::is_alphanumeric) => {
+                Err(invalid(&format!("{word:?} is no operator, and no word without quotes")))
+            }
+            Some(Token::Word(word) | Token::Quoted(word)) => self.condition(word),
             None => Err(invalid("a condition is missing at its end")),
         }
     }
@@ -166,33 +195,70 @@ impl FilterParser<'_> {
                 .filter(|_| word.contains(':'))
                 .map_or(SearchFilter::Word(word), SearchFilter::Exists));
         };
-        let Some(Token::Word(text)) = self.tokens.next() else {
-            return Err(invalid(&format!("a value is missing after \"{word} {operator}\"")));
+        let (text, is_quoted) = match self.tokens.next() {
+            Some(Token::Word(text)) => (text, false),
+            Some(Token::Quoted(text)) => (text, true),
+            _ => return Err(invalid(&format!("a value is missing after \"{word} {operator}\""))),
         };
         let (column, number) = (column?, text.parse().ok());
+        let is_time = matches!(column, SearchColumn::Submitted | SearchColumn::Started | SearchColumn::Ended);
+        let is_unfit = match operator {
+            "~" => is_time || matches!(column, SearchColumn::Duration),
+            "=" | "==" | "!=" => false,
+            _ => matches!(column, SearchColumn::State),
+        };
+        if is_unfit {
+            return Err(invalid(&format!("the operator {operator} does not fit {word}")));
+        }
         let wrong = |what| invalid(&format!("{text:?} is not {what}"));
         let number = match column {
+            _ if is_time => return self.time_condition(column, operator, &text),
             SearchColumn::Id if let (Ok(id), "=") = (text.parse(), operator) => return Ok(SearchFilter::Ids(vec![id])),
             SearchColumn::State if !JobStatus::parse_set(&text).is_ok_and(|states| states.len() == 1) => {
                 return Err(wrong("one of queued, running, completed, failed and stopped"));
-            }
-            SearchColumn::Submitted | SearchColumn::Started | SearchColumn::Ended => {
-                Some(number.or_else(|| unix_ms(&text)).ok_or_else(|| wrong("a date such as 2026-12-24"))?)
             }
             SearchColumn::Duration => {
                 let with_unit = api::text::duration::parse(&text, api::text::duration::CapitalM::Unclear);
                 let with_unit = with_unit.ok().map(|duration| duration.as_millis() as f64);
                 Some(number.or(with_unit).ok_or_else(|| wrong("a duration such as 90s or 2h"))?)
             }
+            // `0,5` and `50%` would be compared as texts.
+            _ if word.contains(':') && number.is_none() && !is_quoted && operator != "~" && is_like_number(&text) => {
+                return Err(no_number(&text));
+            }
             _ => number,
         };
         Ok(SearchFilter::Compare { column, operator, text, number })
     }
+
+    /// A day is a whole day. For `=` and `!=`, a time is its whole minute or second.
+    fn time_condition(&self, column: SearchColumn, operator: &str, text: &str) -> Result<SearchFilter, ErrorBody> {
+        let (Range { start, end }, is_day) = match text.parse::<u64>() {
+            Ok(unix_ms) if unix_ms >= UNIX_MS_MIN || unix_ms == 0 => (unix_ms..unix_ms.saturating_add(1), false),
+            _ => {
+                let span = self.clock.span(text, daemon::unix_ms(), Tense::Past);
+                span.map(|span| (span.range, span.is_day)).map_err(|why| invalid(&format!("{text:?}: {why}")))?
+            }
+        };
+        let after = if is_day { end } else { start.saturating_add(1) };
+        let during = |range| SearchFilter::During(column, range);
+        Ok(match operator {
+            "<" => during(0..start),
+            "<=" => during(0..after),
+            ">" => during(after..u64::MAX),
+            ">=" => during(start..u64::MAX),
+            "!=" => SearchFilter::Any(vec![during(0..start), during(end..u64::MAX)]),
+            _ => during(start..end),
+        })
+    }
 }
 
-/// Parses a date in UTC, with or without a time.
-fn unix_ms(text: &str) -> Option<f64> {
-    api::text::parse_time(text).map(|time| time as f64)
+fn is_like_number(text: &str) -> bool {
+    text.trim_end_matches('%').replacen(',', ".", 1).parse::<f64>().is_ok()
+}
+
+fn no_number(text: &str) -> ErrorBody {
+    invalid(&format!("{text:?} is not a number such as 0.5 or 1e-3, and a text needs quotes and a column of texts"))
 }
 
 fn tokens(text: &str) -> Result<Vec<Token>, ErrorBody> {
@@ -203,7 +269,12 @@ fn tokens(text: &str) -> Result<Vec<Token>, ErrorBody> {
             return Err(invalid("it is too long"));
         }
         if let Some(symbol) = symbol_at(rest) {
-            tokens.push(Token::Symbol(symbol));
+            tokens.push(Token::Symbol(match symbol {
+                "≤" => "<=",
+                "≥" => ">=",
+                "≠" => "!=",
+                plain => plain,
+            }));
             rest = rest[symbol.len()..].trim_start();
             continue;
         }
@@ -214,13 +285,20 @@ fn tokens(text: &str) -> Result<Vec<Token>, ErrorBody> {
                 (Some('\\'), Some(_)) => word.extend(chars.next()),
                 (Some(c), Some(open)) if c == open => quote = None,
                 (Some(c @ ('"' | '\'' | '`')), None) => quote = Some(c),
+                (Some(c), None)
+                    if !c.is_whitespace()
+                        && let Some(cause) = proto::text::look_alike(c) =>
+                {
+                    return Err(invalid(&cause));
+                }
                 (Some(c), _) if quote.is_some() || !c.is_whitespace() => word.push(c),
                 _ => break,
             }
         }
         let written = rest[..rest.len() - chars.as_str().len()].trim_end();
         let keyword = ["and", "or", "not"].into_iter().find(|keyword| written.eq_ignore_ascii_case(keyword));
-        tokens.push(keyword.map_or(Token::Word(word), Token::Symbol));
+        let word = if written == word { Token::Word(word) } else { Token::Quoted(word) };
+        tokens.push(keyword.map_or(word, Token::Symbol));
         rest = chars.as_str().trim_start();
     }
     Ok(tokens)

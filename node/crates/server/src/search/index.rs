@@ -130,6 +130,12 @@ impl Table {
         rows
     }
 
+    /// Whether jobs have values in this column, and all of them are numbers.
+    pub(super) fn has_only_numbers(&self, column: super::row::SearchColumn) -> bool {
+        let mut cells = self.rows.values().filter_map(|row| row.get(column)).peekable();
+        cells.peek().is_some() && cells.all(|cell| matches!(cell, crate::columns::cell::Cell::Number(_)))
+    }
+
     /// Like [`Self::newest_first`], with one row for each experiment. A job that `is_named` has its row in any case.
     pub(super) fn experiments(
         &self,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use api::error::ErrorBody;
 use api::job::{Counts, JobStatus};
 use api::search::{ColumnInfo, SearchRequest, SearchResponse};
+use api::text::moment::WallClock;
 use proto::model::statistic::Statistic;
 use serde_json::Value;
 
@@ -74,7 +75,12 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
 
 /// The matching rows, the newest first.
 pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a SearchRow>, ErrorBody> {
-    let filter = SearchFilter::parse(&request.filter, &table.keys)?;
+    let clock = match request.timezone.as_str() {
+        "" => WallClock::utc(),
+        zone => WallClock::new(zone).map_err(|error| ErrorBody::bad_input(error.to_string(), error.hint()))?,
+    };
+    let filter = SearchFilter::parse(&request.filter, &table.keys, &clock)?;
+    filter.check_texts(&|column| table.has_only_numbers(column))?;
     let experiment = table.keys.column(&format!("tag:{}", crate::describe::cached_run::EXPERIMENT_TAG))?;
     let project = Some(Cell::Text(request.project.as_str().into()));
     let visible = crate::auth::rights::visible();
@@ -216,6 +222,9 @@ mod tests {
             ("BASEL", "b"),
             ("\"or\" or metric:unknown > 1", ""),
             ("submitted >= 1970-01-03", "dc"),
+            ("submitted > 1970-01-02 and submitted < yesterday", "dc"),
+            ("submitted <= 1970-01-03 and submitted != 1970-01-01", "cb"),
+            ("metric:loss ≤ 0.39", "db"),
             ("id = 00000000-0000-7000-8000-000000000000 or name = d", "da"),
         ] {
             assert_eq!(names(json!({ "filter": filter })), expected, "{filter}");
@@ -233,6 +242,14 @@ mod tests {
             ("name = 'a", "quote"),
             ("state = done", "is not one of"),
             ("duration > long", "not a duration"),
+            ("metric:loss < 0,5", "not a number"),
+            ("metric:unknown < 50%", "not a number"),
+            ("min:loss = low", "not a number"),
+            ("submitted > 20270106", "not a time"),
+            ("submitted ~ 2027", "does not fit"),
+            ("state < failed", "does not fit"),
+            ("name = a && name = b", "no operator"),
+            ("name = “a”", "typographic"),
             (&"(".repeat(1_000), "too deeply"),
             (&"a ".repeat(10_000), "too long"),
         ] {

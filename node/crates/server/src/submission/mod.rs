@@ -314,8 +314,9 @@ pub async fn accept(
     let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
     rights::note_target(accepted.group);
     versions::record_inputs(node, accepted.group, &inputs).await?;
-    if !settings.is_empty() {
-        node.write_all(vec![proto::corrections::settings_event(accepted.group, &settings)]).await?;
+    let events = proto::corrections::settings_events(accepted.group, &settings.values, &settings.left_out);
+    if !events.is_empty() {
+        node.write_all(events).await?;
     }
     let id = JobId { group: accepted.group, member: first };
     let mut reported = node.jobs().explain(id).await?;

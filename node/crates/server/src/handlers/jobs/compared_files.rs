@@ -203,8 +203,11 @@ impl FileDifferences {
             let is_small = |file: &&ComparedFile| file.target.is_empty() && file.size_bytes <= settings_files::FILE_MAX;
             let Some(file) = files.get(name).filter(is_small) else { return Ok(None) };
             let blob = (content_id(&file.content)?, file.size_bytes);
-            let Some(settings) = settings_files::read(node, &file.path, blob).await? else { return Ok(None) };
-            versions.push(settings);
+            // The keys would not tell all that has changed.
+            match settings_files::read(node, &file.path, blob).await? {
+                Ok(settings) if settings.left_out.is_empty() => versions.push(settings.values),
+                _ => return Ok(None),
+            }
         }
         Ok(Some(versions))
     }
