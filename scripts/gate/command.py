@@ -33,7 +33,7 @@ CONTENTS = {
     Tier.DEFAULT: "the data of releases, and real nodes on the main paths",
     Tier.GATE: "a real test of every feature, as in CI",
     Tier.THOROUGH: "slow cases, real frameworks and random faults",
-    Tier.PACKAGING: "packages, other processors, old systems and nodes of releases before 0.6.0",
+    Tier.PACKAGING: "packages, other processors and old systems",
 }
 MEMORY = TARGET / "test-memory.json"
 

@@ -96,12 +96,9 @@ def tests_with_nodes() -> Iterator[Step]:
         "inputs": (*inputs.PROGRAM, folder, "cluster-tests/lab/ scripts/testing/minio_server.py"),
     }
     yield tests("Rust, lost nodes, copies and the cache", DEFAULT, folder, main_paths, **more)
-    yield tests("Rust, upgrades from 0.3.0", PACKAGING, folder, "^upgrade::", needs=["earlier releases"], **more)
     more.update(wants=("install minio",))
     yield tests("Rust, clusters", GATE, folder, features, **more)
-    yield tests(
-        "Rust, clusters, other cases", THOROUGH, folder, skip=f"{main_paths}|{features}|^upgrade::|{SLOW}", **more
-    )
+    yield tests("Rust, clusters, other cases", THOROUGH, folder, skip=f"{main_paths}|{features}|{SLOW}", **more)
     more.update(inputs=(*inputs.of_crate("node"), "node/tests/program/ node/tests/sdk/projects/"))
     yield tests("Rust, commands and the HTTP API", GATE, "node/tests/", **more)
     more.update(inputs=(*more["inputs"], "proto/ node/crates/ cluster-tests/"))

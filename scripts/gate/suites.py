@@ -550,16 +550,12 @@ def dependency_checks() -> Iterator[Step]:
 
 def release_tests() -> Iterator[Step]:
     yield suite("releases, data", "releases", "test_data", only="test_everything", tier=DEFAULT)
-    yield suite("releases, names", "releases", "test_names test_python_aliases", tier=DEFAULT)
+    yield suite("releases, names", "releases", "test_names", tier=DEFAULT)
     yield suite(
         "releases, new work on their data", "releases", "test_data test_ignored_files", only="not test_everything"
     )
     newest = ["newest release"]
-    yield suite("releases, beside the newest one", "releases", "test_mixed::NewestRelease", newest, tier=THOROUGH)
-    more: dict[str, Any] = {"needs": ["earlier releases"], "tier": PACKAGING}
-    yield suite("releases, levers beside 0.4.0", "releases", "test_levers", **more)
-    yield suite("releases, beside earlier ones", "releases", "test_mixed::EarlierReleases", **more)
-    yield suite("releases, the runner of 0.2.1", "training", "test_place::Upgrade", **more)
+    yield suite("releases, beside the newest one", "releases", "test_mixed", newest, tier=THOROUGH)
 
 
 def all_steps(tier: Tier) -> list[Step]:

@@ -64,7 +64,7 @@ def _type(schema: Any, page: str = "") -> str:
 def _meaning(item: Any) -> str:
     """The description of a route, parameter, type or field. An optional field has it on its type."""
     texts = [part.get("summary") or part.get("description") or "" for part in [item, *item.get("oneOf", [])]]
-    return prose(("Deprecated. " if item.get("deprecated") else "") + " ".join(texts))
+    return prose(" ".join(texts))
 
 
 def _default(schema: Any) -> str:

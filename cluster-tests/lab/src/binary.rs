@@ -19,17 +19,6 @@ pub fn fnode() -> &'static Path {
     })
 }
 
-/// Returns the older binary from `scripts/build-older`. If it is missing, prints the reason and returns `None`.
-pub fn older() -> Option<PathBuf> {
-    let fallback = || fnode().with_file_name("../older/0f0d214/fnode");
-    let program = std::env::var_os("FNODE_TEST_OLDER").map_or_else(fallback, PathBuf::from);
-    if program.exists() {
-        return Some(program);
-    }
-    println!("skipped: there is no {}; scripts/build-older builds it", program.display());
-    None
-}
-
 fn build(profile: &Path) {
     // `target/debug` is what cargo calls dev.
     let name = match profile.file_name().and_then(|name| name.to_str()) {

@@ -17,4 +17,3 @@ mod replication;
 mod storage;
 mod submit;
 mod sweeps;
-mod upgrade;

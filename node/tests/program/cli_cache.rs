@@ -201,8 +201,8 @@ fn verify_repairs_or_removes_corrupted_entries() {
     let result = node.run(&["cache", "verify", "--json"]);
     let reply = serde_json::from_str::<Value>(&result.out).unwrap();
     assert_eq!((result.code, &reply["entries"]), (Some(1), &json!(2)), "{reply}");
-    let damaged = json!([{"key": small, "function": "lab.train", "mended": true, "repaired": true},
-        {"key": large, "function": "lab.train", "mended": false, "repaired": false}]);
+    let damaged = json!([{"key": small, "function": "lab.train", "repaired": true},
+        {"key": large, "function": "lab.train", "repaired": false}]);
     assert_eq!((&reply["damaged"], &reply["next"]), (&damaged, &Value::Null));
     assert!(program.is_hit(&small) && !program.is_hit(&large));
     assert_eq!(node.run(&["cache", "verify"]).code, Some(0));

@@ -10,20 +10,14 @@ import re
 import subprocess
 import sys
 
-from node.tests.releases.nodes import API, FIRST, HERE, Nodes
+from node.tests.releases.nodes import API, HERE, Nodes
 
 PROGRAM_NAMES = ("fnode", "foundations", "atlas-server")
-# The OpenAPI document of this release has fields that no response had. Some types shared a name, and all
-# confirmations shared the field `value`, which only those of the cache contained.
-NEVER_SENT = {
-    # The changelog has the step: laptops are upgraded with the nodes.
-    "1348ae1": re.compile(r"/laptop/preparations \w+\.(private_)?variables$"),
-    FIRST: re.compile(
-        r" response(\.jobs|\.unfinished)?\.error\.(code|message|hint)$"
-        r"|/note_listing response\.(name|owner|created_at)$"
-        r"|^(?!.*/cache/).* response\.value$"
-    ),
-}
+# The names that are gone on purpose. The changelog has the step for each.
+REMOVED = re.compile(
+    r"/cache/values|\.(stop_wished|owed|ran_with|mended|here_values|kept_values)$|/cache\S* response\S*\.values$"
+    r"| response\.value$|/laptop/preparations \w+\.(private_)?variables$|FakeCacheDaemon|SyncableDirectory"
+)
 
 
 def collect(program, sdk):

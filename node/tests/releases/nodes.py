@@ -59,7 +59,7 @@ class Nodes(lab.Lab):
         """Waits until the job has one of the states, and returns the job."""
 
         def poll():
-            status, body = self.request(node, f"{API}/jobs/{job}")
+            status, body = self.request(node, f"{API}/jobs/{job.replace('/', '%2F')}")
             return status == 200 and json.loads(body)["state"] in states and json.loads(body)
 
         return until(poll, f"job {job} is {' or '.join(states)} on {node}")

@@ -34,10 +34,6 @@ def record_names(release, program):
         archive = subprocess.check_output(["git", "archive", f"{release}:node/sdk"], cwd=ROOT)
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
         found = names.collect(program, source)
-    for earlier in RELEASES[: RELEASES.index(release)]:
-        known = json.loads((HERE / earlier / "names.json").read_text())
-        for kind in ("commands", "python"):
-            found[kind] = {name: words for name, words in found[kind].items() if known[kind].get(name) != words}
     (HERE / release / "names.json").write_text(names.dumps(found))
 
 

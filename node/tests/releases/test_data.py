@@ -50,6 +50,21 @@ DEPENDS_ON_NODE = [
 ]
 
 
+def with_present_names(answer, question):
+    """The first release had other names for some fields, and later ones had both."""
+    names = {"stop_wished": "stop_requested", "owed": "pending", "ran_with": "runtime_info"}
+    if re.match("(fnode |/)cache", question):
+        names.update(values="entries", here_values="here_entries", kept_values="kept_entries")
+    if question.endswith("/why") and "value" in answer:
+        answer.setdefault("entry", answer.pop("value"))
+
+    def renamed(fields):
+        old = {names[name]: fields.pop(name) for name in list(fields) if name in names}
+        return {**old, **fields}
+
+    return json.loads(json.dumps(answer), object_hook=renamed)
+
+
 def without_deleted(answer):
     """The first two releases counted the deleted job in its project."""
     if answer.get("name") == "project" and "submissions" in answer:
@@ -67,7 +82,11 @@ class DataOfRelease:
         self.addCleanup(self.nodes.close)
         self.fill_home()
         text = lzma.decompress((HERE / self.release / "answers.json.xz").read_bytes())
-        self.recorded = json.loads(text, object_hook=self.corrected)
+        recorded = json.loads(text, object_hook=self.corrected)
+        self.recorded = {
+            question.replace("/cache/values", "/cache/entries"): with_present_names(answer, question)
+            for question, answer in recorded.items()
+        }
         self.nodes.start("a")
 
     def fill_home(self):

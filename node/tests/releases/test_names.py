@@ -1,4 +1,4 @@
-"""The current program and Python package have every name that a release had."""
+"""The current program and Python package have every name of the last release, except those in the changelog."""
 
 import json
 import unittest
@@ -12,15 +12,11 @@ class ReleasedNames(unittest.TestCase):
     def setUpClass(cls):
         cls.program = current_program()
         cls.current = names.collect(cls.program, ROOT / "node/sdk")
-        cls.released = {release: json.loads((HERE / release / "names.json").read_text()) for release in RELEASES}
+        cls.released = json.loads((HERE / RELEASES[-1] / "names.json").read_text())
 
     def check(self, find_missing):
-        for release, old in self.released.items():
-            never_sent = names.NEVER_SENT.get(release)
-            missing = [name for name in find_missing(old) if not (never_sent and never_sent.search(name))]
-            with self.subTest(release):
-                if missing:
-                    self.fail("\n  ".join([f"keep these names of {release} as deprecated aliases:", *missing]))
+        if missing := [name for name in find_missing(self.released) if not names.REMOVED.search(name)]:
+            self.fail("\n  ".join(["keep these names, or put their removal into the changelog:", *missing]))
 
     def missing_commands(self, old):
         unlisted = names.missing_words(old["commands"], self.current["commands"])

@@ -6,15 +6,12 @@ import random
 import shutil
 import unittest
 
-import pytest
-
 from node.tests.training.nodes import TWO, NodesCase
 
 # isort: split
 from testing.lab import ROOT
 from testing.lab_namespaces import obstacle
 
-RELEASE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "older/7bb5898/fnode"
 PLACE = "/var/opt/job"
 PATHS = 'echo $(realpath . "$FNODE_JOB_DIR" "$FNODE_CHECKPOINT_DIR" "$FNODE_ARTIFACTS_DIR")'
 EXPECTED = f"{PLACE}/work {PLACE}/work {PLACE}/checkpoints {PLACE}/artifacts"
@@ -104,27 +101,6 @@ class Paths(NodesCase):
         for node in "ab":
             log = self.ok("submit", "--node", node, "--checkpoint", "out", "--follow", "--", "pwd")
             self.assertEqual((WARNING in log, PLACE in log), (node == "b", node == "a"), log)
-
-
-@pytest.mark.thorough
-@unittest.skipIf(obstacle(), obstacle())
-class Upgrade(NodesCase):
-    @pytest.mark.packaging
-    @unittest.skipUnless(RELEASE.exists(), "scripts/build-older builds it")
-    def test_the_runner_of_a_release_keeps_its_jobs_and_warns_new_ones(self):
-        self.start()
-        self.lab.programs["a"] = RELEASE
-        self.lab.start("a", "--cpus", "4")
-        job = self.submit(
-            "[ -e $C/state ] && exec cat $C/state; echo runs; gate end; echo saved >$C/state; exit 1", "--retries", "1"
-        )
-        self.printed(job, "runs")
-        self.lab.stop("a")
-        del self.lab.programs["a"]
-        self.lab.restart("a")
-        self.assertIn(WARNING, self.ok("submit", "--checkpoint", "out", "--follow", "--", "cat", "README"))
-        self.open_gate("end")
-        self.assertEqual((self.ended(job)["state"], self.lines(job)[-1]), ("completed", "saved"))
 
 
 class Times(NodesCase):

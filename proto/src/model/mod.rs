@@ -14,6 +14,7 @@ pub mod job;
 pub mod job_options;
 pub mod members;
 pub mod place;
+pub mod protocol;
 pub mod ranking;
 pub mod role;
 pub mod round;

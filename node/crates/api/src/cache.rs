@@ -38,7 +38,6 @@ pub struct CacheEntryInfo {
 
 /// A list of cached results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheEntries {
     /// The newest first.
     pub entries: Vec<CacheEntryInfo>,
@@ -60,7 +59,6 @@ pub struct CacheQuery {
 
 /// Size of the cache, and the computing time that it saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheStats {
     /// Number of results in the whole cluster.
     pub entries: u64,
@@ -103,7 +101,6 @@ pub struct ReusedJob {
 
 /// Cached results of one project and user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheUse {
     pub project: String,
     pub user: String,
@@ -129,7 +126,6 @@ pub struct CacheHits {
 
 /// Why a result was computed although the function had been called before, and when it is used again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheWhy {
     /// The result.
     pub entry: CacheEntryInfo,
@@ -192,7 +188,6 @@ pub struct CachePurgeRequest {
 
 /// Results that were removed from every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CachePurged {
     /// Number of results.
     pub entries: u64,
@@ -211,7 +206,6 @@ pub struct CacheCheckRequest {
 
 /// Result of verifying cached results of the answering node. One request verifies as many as it can in a few seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheChecked {
     /// Number of verified results.
     pub entries: u64,
@@ -227,7 +221,6 @@ pub struct CacheChecked {
 
 /// A cached result whose bytes on disk no longer match its hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheDamage {
     /// Key of the result.
     pub key: String,
@@ -250,7 +243,6 @@ pub struct CacheCollectRequest {
 
 /// Cached results that were removed from the answering node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct CacheCollected {
     /// Number of results.
     pub entries: u64,

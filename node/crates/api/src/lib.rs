@@ -23,7 +23,6 @@ pub mod atlas;
 pub mod backup;
 pub mod blob;
 pub mod cache;
-pub mod deprecated;
 pub mod directory;
 pub mod ending;
 pub mod environment;
@@ -64,7 +63,6 @@ use utoipa::ToSchema;
 
 /// The result of an operation that changed something and returns no data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct Done {
     /// Name of the operation: `stop`, `delete`, `mark`, `drain`, `undrain`, `label`, `remove`, `pause`, `resume`,
     /// `limit`, `shutdown`, `leave`, `describe`, `note`, `purge`, `set`, `forget`, `export`, `hold`, `release`, `edit`, `check`,

@@ -51,7 +51,6 @@ pub struct DiffInfo {
 /// Code and environment of a job. Lists contain it if the query has `record=1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[serde(remote = "Self")]
 pub struct RecordInfo {
     /// The git checkout that the job was submitted from.
     #[serde(skip_serializing_if = "Option::is_none")]

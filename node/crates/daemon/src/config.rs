@@ -95,7 +95,9 @@ impl Config {
         let tools = [exec::environment::find_conda().map(|_| CONDA_LABEL), can_share.then_some(SHARING_LABEL)];
         let tools = tools.into_iter().flatten().map(|label| (label.to_owned(), String::new()));
         let labels = self.labels.clone().into_iter().chain(Feature::labels()).chain(tools);
-        labels.chain(self.temporary.iter().flat_map(|temporary| temporary.labels())).collect()
+        let mut all = labels.chain(self.temporary.iter().flat_map(|temporary| temporary.labels())).collect();
+        proto::model::protocol::add_label(&mut all);
+        all
     }
 
     /// A configuration for a separate node in `home`. It listens on any free loopback port, does not use mDNS, and

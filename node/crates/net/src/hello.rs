@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 pub(super) const ADDRS_MAX: usize = 16;
 const PROTOCOLS_MAX: usize = 64;
 /// How the versions of the releases begin that are refused.
-const OUTDATED: [&str; 2] = ["0.1.", "0.2."];
+const OUTDATED: [&str; 5] = ["0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
 /// The position of the major version in an encoded hello.
 const MAJOR_AT: usize = 5;
 /// Why a node of an outdated release is refused, and what its operator has to do.
-pub const UPGRADE_STEPS: &str = "nodes before 0.3.0 cannot work with this release; on that machine, run fnode shutdown, \
+pub const UPGRADE_STEPS: &str = "nodes before 0.6.0 cannot work with this release; on that machine, run fnode shutdown, \
     install this release, and start the node as before; it keeps its data";
 
 /// Information that a node sends about itself at the start of a connection.
@@ -93,7 +93,7 @@ pub(super) mod tests {
     pub(crate) fn sample(session: u64) -> Hello {
         Hello {
             cluster: OURS,
-            version: "0.3.0".to_owned(),
+            version: "0.6.0".to_owned(),
             protocols: vec!["/fnode/log/1".to_owned()],
             session,
             listen_addrs: vec!["/ip4/192.0.2.7/tcp/4747".to_owned()],
@@ -110,8 +110,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_the_releases_before_0_3_0_are_outdated() {
-        for (version, is_outdated) in [("0.1.0", true), ("0.2.1", true), ("0.3.0", false), ("0.20.0", false)] {
+    fn only_the_releases_before_0_6_0_are_outdated() {
+        for (version, is_outdated) in [("0.1.0", true), ("0.5.0", true), ("0.6.0", false), ("0.20.0", false)] {
             let hello = Hello { version: version.to_owned(), ..sample(7) };
             let read = Hello::read(&codec::encode(&hello), OURS);
             assert_eq!(read, if is_outdated { Err(HelloError::Outdated(hello.version)) } else { Ok(hello) });

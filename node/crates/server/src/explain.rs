@@ -486,6 +486,9 @@ pub(crate) fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> St
             let engine = required.labels.get(key).filter(|value| !value.is_empty());
             format!("has no container engine that works ({})", engine.map_or("Podman or Docker", String::as_str))
         }
+        UnmetRequirement::Label(key) if key == proto::model::protocol::PROTOCOL_LABEL => {
+            format!("{NEEDS_UPGRADE} for work from upgraded nodes")
+        }
         UnmetRequirement::Label(key) if let Some(purpose) = Feature::purpose_of(key) => {
             format!("{NEEDS_UPGRADE} for {purpose}")
         }

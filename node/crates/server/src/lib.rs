@@ -15,7 +15,6 @@
 pub mod auth;
 mod columns;
 pub mod controllers;
-mod deprecated;
 pub mod describe;
 pub mod documents;
 mod done;

@@ -118,8 +118,6 @@ pub struct Route {
     /// Response body.
     pub response: ResponseKind,
     pub right: Right,
-    /// Whether it exists only for programs that were written against an earlier release.
-    pub is_deprecated: bool,
     body_max: usize,
     handler: MethodRouter<RouterState>,
 }
@@ -176,7 +174,7 @@ impl Route {
         let handler = on(filter, BoxedHandler::new(handler));
         let (query, body, response) = (None, Body::None, ResponseKind::Bytes);
         let prefix = API_PREFIX;
-        Self { method, prefix, path, summary, query, body, response, right, is_deprecated: false, body_max: 0, handler }
+        Self { method, prefix, path, summary, query, body, response, right, body_max: 0, handler }
     }
 
     pub fn asks<Q: ToSchema>(mut self) -> Self {
@@ -248,7 +246,6 @@ pub(crate) fn described_routes() -> Vec<Route> {
         .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))
         .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
         .chain(atlas_routes().into_iter().chain([webhooks::alert_route()]))
-        .chain(crate::deprecated::routes(cache_routes()))
         .collect()
 }
 

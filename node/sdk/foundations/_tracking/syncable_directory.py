@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from .. import _client, _console, _context, _deprecated
+from .. import _client, _console, _context
 from .._atomic_file import atomic_file, is_temporary
 from .._errors import NotFoundError, TrackError
 from .._json_values import quote
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 _TENSORBOARD_KEY = "__tensorboard__"
 # Foundations has this name for the directories of `create_syncable_directory`.
 _PACKAGE_NAME = "synced"
-_OMITTED: Any = object()
 
 
 def create_syncable_directory(
@@ -90,29 +89,17 @@ class SyncableDirectory:
     :param remote_job_id: id of the job from which `download` copies files. With None, there are only those of this job.
     :param auto_download: whether to download the files now.
     :param package_name: directories with the same key but different package names are independent.
-    :param source_job_id: deprecated. ``SyncableDirectory(key, directory_path, source_job_id)``, with three arguments,
-        does the same as `create_syncable_directory`.
     """
 
     def __init__(
         self,
         key: str,
         directory_path: Optional[str],
-        local_directory_key: Optional[str] = _OMITTED,
-        remote_job_id: Optional[str] = _OMITTED,
+        local_directory_key: Optional[str],
+        remote_job_id: Optional[str],
         auto_download: bool = True,
         package_name: str = _PACKAGE_NAME,
-        *,
-        source_job_id: Optional[str] = _OMITTED,
     ) -> None:
-        given = [job for job in (local_directory_key, source_job_id) if job is not _OMITTED]
-        has_three_arguments = remote_job_id is _OMITTED and len(given) == 1
-        if has_three_arguments:
-            _deprecated.warn("SyncableDirectory(key, directory_path, source_job_id)", "create_syncable_directory")
-            track_file.current()
-            local_directory_key, remote_job_id = _context.job_id(), given[0]
-        elif _OMITTED in (local_directory_key, remote_job_id) or source_job_id is not _OMITTED:
-            raise TypeError("SyncableDirectory needs local_directory_key and remote_job_id, and no source_job_id")
         if directory_path is None:
             from tempfile import mkdtemp
 

@@ -7,6 +7,7 @@ use proto::model::feature::{Feature, LABEL_PREFIX};
 use proto::model::gpus::shares::FRACTION_LABEL;
 use proto::model::id::{GroupId, NodeId};
 use proto::model::job::GroupSpec;
+use proto::model::protocol;
 use proto::people::{BookedFor, Booking, REPLICA_LEAD};
 
 use crate::cluster::view::{NodeView, View};
@@ -81,9 +82,12 @@ impl View {
         }
     }
 
-    /// Makes a new job require the labels of its features. Its entry can reach a refused node through one of 0.4.0.
+    /// Makes a new job require the protocol of this node, and the labels of its features.
     pub(crate) fn require_features(&self, spec: &mut GroupSpec) {
         let Some(own) = self.nodes.get(&self.me) else { return };
+        if own.capacity.labels.contains_key(protocol::PROTOCOL_LABEL) {
+            protocol::add_label(&mut spec.requirement.labels);
+        }
         for feature in Feature::of_job(spec).filter(|&feature| own.has(feature)) {
             feature.require(&mut spec.requirement, true);
         }
@@ -131,6 +135,21 @@ mod tests {
             assert!(Feature::Pipelines.is_required(&step.requirement));
             assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run);
         }
+    }
+
+    #[test]
+    fn new_work_goes_only_to_upgraded_nodes() {
+        use crate::test_support::{ME, TWO, spec};
+        use proto::cluster::message::Advert;
+        let earlier = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
+        let mut upgraded = earlier.clone();
+        protocol::add_label(&mut upgraded.labels);
+        let (mut view, mut job) = (View::new(ME), spec(1));
+        view.on_advert(ME, Advert { capacity: upgraded, ..Advert::default() });
+        view.on_advert(TWO, Advert { capacity: earlier, ..Advert::default() });
+        assert_eq!(view.missing_feature(TWO, &job), None);
+        view.require_features(&mut job);
+        assert_eq!([ME, TWO].map(|node| view.missing_feature(node, &job)), [None, Some(protocol::PROTOCOL_LABEL)]);
     }
 
     #[test]

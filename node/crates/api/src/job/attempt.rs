@@ -9,7 +9,6 @@ use crate::runtime_info::RuntimeInfo;
 
 /// One execution of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct AttemptInfo {
     /// Id of the attempt, `EPOCH.NUMBER`.
     pub id: String,

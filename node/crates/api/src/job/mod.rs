@@ -225,7 +225,6 @@ pub struct MemberQuery {
 
 /// All details of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct JobDetails {
     /// The fields that lists also have.
     #[serde(flatten)]
@@ -275,6 +274,9 @@ pub struct JobDetails {
     /// Names of the secrets that the job receives.
     #[serde(default)]
     pub secrets: BTreeSet<String>,
+    /// The keys, tables and files of settings that are not among the parameters, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings_left_out: Vec<String>,
     /// Indices of an array, such as `1-1000`. Empty if the job is not an array.
     #[serde(default)]
     pub indices: String,
@@ -442,7 +444,6 @@ impl From<&proto::GroupSpec> for JobDetails {
 
 /// Archive of a job's files in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct ArchiveInfo {
     /// URL of the object store.
     pub place: String,
@@ -606,7 +607,7 @@ mod tests {
             r#""ending":{"reason":"exited","exit_code":1,"text":"exit code 1"},"provisional":false,"archived":false,"tags":{},"#,
             r#""cpu_milli":1000,"memory_bytes":0,"gpus":0,"gpu_memory_bytes":0,"python":"","labels":{},"nodes":[],"#,
             r#""data":[],"env":{},"secrets":[],"indices":"","timeout_s":0,"retries":0,"on_lost":"rerun","#,
-            r#""priority":0,"after":[],"params_json":"","stop_requested":false,"kept":false,"note":"","attempts":[],"stop_wished":false}"#,
+            r#""priority":0,"after":[],"params_json":"","stop_requested":false,"kept":false,"note":"","attempts":[]}"#,
         );
         assert_eq!(serde_json::to_string(&job).unwrap(), golden);
         assert_eq!(serde_json::from_str::<JobDetails>(golden).unwrap(), job);

@@ -105,7 +105,6 @@ pub(crate) fn document(routes: Vec<Route>) -> Value {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     });
-    crate::deprecated::describe_fields(&mut page["components"]["schemas"]);
     correct_schemas(&mut page);
     page
 }
@@ -141,9 +140,6 @@ fn operation(route: &Route) -> Value {
         "parameters": parameters(route),
         "responses": { "200": success, "default": error },
     });
-    if route.is_deprecated {
-        operation["deprecated"] = true.into();
-    }
     let body = match &route.body {
         Body::None => return operation,
         Body::Json(describe) => json!({ "application/json": { "schema": describe().reference() } }),

@@ -8,7 +8,6 @@ import threading
 from base64 import b64decode
 from json import dumps, loads
 
-from ..._deprecated import FakeCacheDaemonNames
 from . import daemon, entry_files, writer
 from .container import Container
 
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 _WAIT_MAX_S = 10.0
 
 
-class FakeCacheDaemon(FakeCacheDaemonNames):
+class FakeCacheDaemon:
     """A daemon for tests of cached functions, with leases and with a second node that exists only in the test.
 
     Use it in a ``with`` statement. Programs find it through the socket ``cache.sock`` in the data directory.

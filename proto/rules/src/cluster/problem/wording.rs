@@ -107,7 +107,7 @@ fn of_obstacle(obstacle: Obstacle, address: &str) -> (String, String) {
             "run fnode invite there, and restart this node with --join and that ticket".to_owned(),
         ),
         Obstacle::Outdated => (
-            format!("it runs a release before 0.3.0 at {address}, which this node refuses"),
+            format!("it runs a release before 0.6.0 at {address}, which this node refuses"),
             "on that machine, run fnode shutdown, install this release, and start the node as before".to_owned(),
         ),
         Obstacle::Newer => {
