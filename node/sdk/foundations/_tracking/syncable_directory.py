@@ -108,7 +108,7 @@ class SyncableDirectory:
         self._path = os.fspath(directory_path)
         self._target_job = local_directory_key
         self._source_job = remote_job_id
-        self._includes_earlier_attempts = has_three_arguments and remote_job_id is not None
+        self._includes_earlier_attempts = False
         self._stored_name = _stored_name(self._key, package_name)
         # Downloaded files: content and size in the other job, and the state of the local file after the download.
         self._downloaded: Dict[str, Tuple[Any, Optional[FileState]]] = {}
