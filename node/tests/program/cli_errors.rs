@@ -213,7 +213,7 @@ fn invalid_durations_are_refused() {
         }
     }
     // A length of time or a point in time.
-    for value in ["soon", "-5m", "5 parsecs", "2026-13-01", ""] {
+    for value in ["soon", "+5m", "5 parsecs", "2026-13-01", ""] {
         let result = node.run(&["logs", "x", "--since", value]);
         assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{value}: {}", result.err);
         assert!(result.err.contains("--since"), "{value}: {}", result.err);

@@ -304,6 +304,13 @@ fn the_files_of_a_job_of_root_are_closed_to_other_users() {
 }
 
 #[test]
+fn a_job_finds_no_stored_file_of_another_user() {
+    let Some(node) = started() else { return };
+    output(&node, "ada", "yes of-ada | head -c 1000000 > large; echo of-ada > small");
+    assert_eq!(output(&node, "bob", "grep -ls of-ada $FNODE_HOME/blobs/*/* $FNODE_HOME/blobs/*/*/*; true"), "");
+}
+
+#[test]
 fn the_mlflow_token_in_the_log_of_a_job_is_useless_for_other_users() {
     let Some(node) = started() else { return };
     // The log masks the token, unless it has another form.

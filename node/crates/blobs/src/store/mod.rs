@@ -404,7 +404,7 @@ impl BlobFiles {
             // This is the first blob with this prefix. The directory is created on demand, so that new nodes start
             // quickly.
             self.durable_prefixes().remove(prefix);
-            fs::create_dir_all(prefix).map_err(at("create", prefix))?;
+            opening::create_unlisted(prefix)?;
             renamed = rename_new(from, &path);
         }
         match renamed {

@@ -22,7 +22,10 @@ impl PrivateValues {
         self.replication.catch_up().await?;
         let _turn = self.changing.lock().await;
         self.migrate().await?;
-        Ok(NamedSecret::all(&self.context.store)?)
+        let all = NamedSecret::all(&self.context.store)?;
+        // A secret may be removed before the next clean-up has seen its name.
+        crate::spawn::lock(&self.seen_secrets).extend(all.iter().map(|secret| secret.id));
+        Ok(all)
     }
 
     /// Stores a secret, and replaces all earlier values of its owner.
