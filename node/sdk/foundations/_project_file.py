@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 
+from ._cache.tracing.pause import pause_tracing
 from ._errors import ConfigurationError
 
 TYPE_CHECKING = False
@@ -48,7 +49,9 @@ def top_of_repository(directory: str) -> str | None:
 
 
 def _has_same_owner(one: str, other: str) -> bool:
-    return os.path.exists(one) and os.stat(one).st_uid == os.stat(other).st_uid
+    # A cached function that asks for its project must not depend on the times of these directories.
+    with pause_tracing():
+        return os.path.exists(one) and os.stat(one).st_uid == os.stat(other).st_uid
 
 
 def find(directory: str) -> str | None:

@@ -9,6 +9,8 @@ import functools
 import os
 import re
 
+from ._cache.tracing.pause import pause_tracing
+
 _CERTAIN = {"password", "passwd", "passphrase", "pgpassword", "secret", "credential", "credentials", "apikey"}
 _PAIRS = {("api", "key"), ("access", "key"), ("private", "key")}
 _POSSIBLE = {"token", "key", "pass", "pwd", "auth", "pat"}
@@ -39,7 +41,10 @@ def credential_in(name: str, value: str) -> str | None:
 
 def masked(text: str) -> str:
     """`text` with asterisks in place of the credentials and the secrets among the variables of this process."""
-    for value in _values_to_mask(tuple(os.environ.items())):
+    # A cached function that logs a parameter must not depend on all variables.
+    with pause_tracing():
+        variables = tuple(os.environ.items())
+    for value in _values_to_mask(variables):
         text = text.replace(value, "*" * len(value))
     return text
 
