@@ -49,9 +49,7 @@ def top_of_repository(directory: str) -> str | None:
 
 
 def _has_same_owner(one: str, other: str) -> bool:
-    # A cached function that asks for its project must not depend on the times of these directories.
-    with pause_tracing():
-        return os.path.exists(one) and os.stat(one).st_uid == os.stat(other).st_uid
+    return os.path.exists(one) and os.stat(one).st_uid == os.stat(other).st_uid
 
 
 def find(directory: str) -> str | None:
@@ -59,13 +57,15 @@ def find(directory: str) -> str | None:
 
     The search ends at the top of the repository, and outside of git before a directory of another account.
     """
-    place = os.path.realpath(directory)
-    top = top_of_repository(place)
-    while not os.path.isfile(os.path.join(place, FILE_NAME)):
-        parent = os.path.dirname(place)
-        if place in (top, parent) or (top is None and not _has_same_owner(place, parent)):
-            return None
-        place = parent
+    # A cached function that asks for its project must not depend on the directories of its user.
+    with pause_tracing():
+        place = os.path.realpath(directory)
+        top = top_of_repository(place)
+        while not os.path.isfile(os.path.join(place, FILE_NAME)):
+            parent = os.path.dirname(place)
+            if place in (top, parent) or (top is None and not _has_same_owner(place, parent)):
+                return None
+            place = parent
     return os.path.join(place, FILE_NAME)
 
 
