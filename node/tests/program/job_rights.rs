@@ -87,7 +87,7 @@ fn directories_of_the_node_that_a_job_has_changed_are_repaired() {
     let node = started();
     output(&node, &[], "cd $FNODE_HOME/jobs; mv checkpoints other; ln -s ../secrets checkpoints; chmod 500 .");
     output(&node, &[], "touch $FNODE_CHECKPOINT_DIR/weights");
-    assert_eq!(std::fs::read_dir(node.home().join("secrets")).unwrap().count(), 2, "the copies and the masks");
+    assert_eq!(std::fs::read_dir(node.home().join("secrets")).unwrap().count(), 1, "only the copies");
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl JobTokens {
     }
 
     /// The id of the job, a dot and a signature.
-    pub(crate) fn of_job(&self, job: JobId) -> String {
+    fn of_job(&self, job: JobId) -> String {
         let job = job.to_string();
         [&job, ".", &self.sign(&job).to_hex()].concat()
     }

@@ -35,12 +35,10 @@ impl JobValues {
             Some(reference) => Some(shell(jobs, &run.spec, reference).await?),
             None => None,
         };
-        let token = jobs.programs.tokens.of_job(run.attempt.job);
         let of_shell = shell.iter().flat_map(|shell| shell.values.iter().filter(|it| !shell.shown.contains(it.0)));
         let credentials = of_shell.filter_map(|(name, value)| credential_in(name, value));
         let of_secrets = secrets.iter().flat_map(|(name, value)| [Some(value.as_str()), credential_in(name, value)]);
-        let signature = token.rsplit('.').take(1);
-        let all = Masks::new(of_secrets.flatten().chain(credentials).chain(signature));
+        let all = Masks::new(of_secrets.flatten().chain(credentials));
         masks::store(&run.context.home, run.attempt, &all, !secrets.is_empty()).map_err(|error| system(&error))?;
         Ok(Self { secrets, shell })
     }
