@@ -1,1 +1,1 @@
-"""The steps of scripts/test, and what runs them."""
+"""The suites of scripts/test, what they need, and the summary of their results."""

@@ -1,4 +1,4 @@
-"""Lists the files of the checkout, also without git, and those that a change has touched."""
+"""Lists the files of the checkout for scripts/lint, also without git."""
 
 from __future__ import annotations
 
@@ -28,12 +28,3 @@ def files(root: Path) -> list[str]:
     if listed is None:
         listed = [os.path.relpath(path, root) for path in walk(root, ".git", ".venv", "target", "node_modules")]
     return sorted({path for path in listed if os.path.isfile(os.path.join(root, path))})
-
-
-def changed(root: Path, since: str | None) -> list[str] | None:
-    """The paths that differ from a commit. By default, this is what the upstream branch or the last commit lacks."""
-    for base in [[since]] if since else [["--merge-base", "@{upstream}"], ["HEAD"]]:
-        paths = git(root, "diff", "-z", "--name-only", "--no-renames", *base, "--")
-        if paths is not None:
-            return paths + (git(root, "ls-files", "-z", "--others", "--exclude-standard") or [])
-    return None

@@ -1,32 +1,29 @@
-"""Runs the checks and tests. Without options: lints, unit tests, the data of releases, and real nodes on the main paths.
+"""Installs the tools of the tests, builds the program, and calls cargo nextest and pytest.
 
-A step that has passed runs again only when its inputs change, so the same command resumes a run that has failed.
+Without options: lints, unit tests, the data of releases, and real nodes on the main paths.
 """
 
 from __future__ import annotations
 
 import argparse
+import dataclasses
 import fcntl
+import json
 import os
+import shutil
 import signal
 import sys
-from typing import Iterator
+from pathlib import Path
 
-from gate import checkout
-from gate import selection
-from gate import system_packages
-from gate.inputs import ROOT
-from gate.memory import Memory, touch_restored_files
-from gate.rust_suites import CPUS, TARGET
-from gate.suite_runner import Run, Step, Tier
-from gate.suites import all_steps
+from gate import kinds, preparation, reports, suites, system_packages
+from gate.reports import Result, Summary
+from gate.suite import CLEANUP_S, CPUS, LOGS, PLAN, ROOT, TARGET, Suite, Tier, call
 
 EXAMPLES = """examples:
   scripts/test proto                      the unit tests of the rules, and some seeds of the simulator
-  scripts/test --changed --gate           the steps of the gate that your change can affect
-  scripts/test --thorough test_warm       one step, with its slow tests
+  scripts/test --gate Rust                the Rust tests of the gate, and the lints of Rust
+  scripts/test --thorough test_warm       one suite, with its slow tests
   FNODE_TEST_BIN=PATH scripts/test web    test this program instead of building one (not for the Rust tests)
-  FNODE_SIM_SEEDS=0..5000 scripts/test    also these seeds of the simulator
 """
 CONTENTS = {
     Tier.QUICK: "lints, unit tests, golden files and some seeds of the simulator",
@@ -35,7 +32,6 @@ CONTENTS = {
     Tier.THOROUGH: "slow cases, real frameworks and random faults",
     Tier.PACKAGING: "packages, other processors and old systems",
 }
-MEMORY = TARGET / "test-memory.json"
 
 
 def make_parser() -> argparse.ArgumentParser:
@@ -43,7 +39,8 @@ def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         "scripts/test", None, __doc__, EXAMPLES, formatter_class=layout, allow_abbrev=False
     )
-    parser.add_argument("words", nargs="*", metavar="WORD", help="run the steps of any tier whose names contain a word")
+    words = "run the suites whose names contain a word, of all tiers unless one is given"
+    parser.add_argument("words", nargs="*", metavar="WORD", help=words)
     group, tiers = parser.add_mutually_exclusive_group(), list(Tier)
     for flag, chosen, text in (
         ("--quick", [Tier.QUICK], f"only {CONTENTS[Tier.QUICK]}"),
@@ -53,70 +50,83 @@ def make_parser() -> argparse.ArgumentParser:
         ("--all", tiers, "all tiers, as before a release"),
     ):
         group.add_argument(flag, dest="tiers", action="store_const", const=chosen, help=text)
-    changed = "only the steps that the changes since a commit can affect, of all tiers unless one is given"
-    parser.add_argument(
-        "--changed", nargs="?", const="", metavar="COMMIT", help=f"{changed} [default: the upstream branch]"
-    )
-    parser.add_argument("--fresh", action="store_true", help="also run the steps that have passed before")
-    parser.add_argument("--install", action="store_true", help="install the system packages that the steps need")
-    parser.add_argument("--list", action="store_true", help="only print the steps, with their last durations")
+    parser.add_argument("--install", action="store_true", help="install the system packages that the suites need")
+    parser.add_argument("--list", action="store_true", help="only print the names of the suites")
     # One more than there are processors, because tests often wait.
-    jobs = "number of processors to keep busy [default: %(default)s]"
+    jobs = "number of suites that pytest runs at a time [default: %(default)s]"
     parser.add_argument("--jobs", type=int, default=CPUS + 1, metavar="N", help=jobs)
     return parser
 
 
-def choose(args: argparse.Namespace) -> tuple[list[Step], list[Step]]:
-    """Returns all steps, and those of this run. A ValueError says what is wrong with the arguments."""
-    tiers = args.tiers or ([Tier.QUICK, Tier.DEFAULT] if args.changed is None else list(Tier))
-    steps = all_steps(max(tiers))
-    if args.words:
-        for word in args.words:
-            if not selection.named(steps, [word]):
-                raise ValueError(f"no step has {word!r} in its name; see scripts/test --all --list")
-        chosen = selection.named(steps, args.words)
-    else:
-        chosen = [step for step in steps if step.tier in tiers and not step.prepares]
-    if args.changed is not None:
-        paths = checkout.changed(ROOT, args.changed)
-        if paths is None:
-            raise ValueError(
-                f"git cannot compare with {args.changed or 'HEAD'!r}; give --changed a commit of this clone"
-            )
-        chosen = [step for step in selection.affected(steps, paths) if step in chosen]
-    return steps, selection.with_preparations(steps, chosen, max(tiers))
+def choose(args: argparse.Namespace) -> list[Suite]:
+    """Returns the suites of this run. A ValueError says what is wrong with the arguments."""
+    tiers = args.tiers or [Tier.QUICK, Tier.DEFAULT]
+    every = [suites.rust_tests(max(tiers)), *suites.all_suites(max(tiers))]
+    if not args.words:
+        return [suite for suite in every if suite.tier in tiers]
+    every.insert(0, suites.rules(max(tiers) if args.tiers else Tier.QUICK))
+    allowed = [suite for suite in every if not args.tiers or suite.tier in tiers]
+    for word in args.words:
+        if not any(word.lower() in suite.name.lower() for suite in allowed):
+            raise ValueError(f"no suite of these tiers has {word!r} in its name; see scripts/test --all --list")
+    return [suite for suite in allowed if any(word.lower() in suite.name.lower() for word in args.words)]
 
 
-def left_out(steps: list[Step], chosen: list[Step]) -> Iterator[str]:
-    for tier, contents in CONTENTS.items():
-        if count := sum(step.tier == tier and not step.prepares and step not in chosen for step in steps):
-            flag = "" if tier == Tier.DEFAULT else f" --{tier.name.lower()}"
-            yield f"left out: {count} of the steps with {contents}; run: scripts/test{flag}"
-    if packages := system_packages.missing(chosen):
-        yield f"these system packages are missing: {' '.join(packages)}; add --install to install them"
+def run_nextest(suite: Suite, summary: Summary) -> None:
+    Path(suite.report).unlink(missing_ok=True)
+    if suite.skip:
+        summary.add(suite.name, Result("", "skipped", suite.skip))
+        return
+    code = call(suite.command, env={**os.environ, **suite.variables})
+    whole = Result("", "failed", f"the exit code of nextest is {code}") if code else Result("", "passed")
+    if os.path.exists(suite.report):
+        shutil.copy(suite.report, suite.log.with_suffix(".xml"))
+    summary.add(suite.name, whole, suite.report)
 
 
-def run(args: argparse.Namespace, steps: list[Step], chosen: list[Step]) -> bool:
-    is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
-    if (is_ci or args.install) and (packages := system_packages.missing(chosen)):
+def run_pytest(chosen: list[Suite], jobs: int, summary: Summary) -> None:
+    if not chosen:
+        return
+    PLAN.write_text(json.dumps([dataclasses.asdict(suite) for suite in chosen], indent=1))
+    report = LOGS / f"suites-{'alone' if chosen[0].runs_alone else 'together'}.xml"
+    # With larger portions, one worker would get all the long suites.
+    workers = [f"--numprocesses={min(jobs, len(chosen))}", "--dist=load", "--maxschedchunk=1"]
+    options = [
+        "--verbose",
+        "--no-header",
+        "-rN",
+        "--durations=10",
+        "-o",
+        "python_functions=test",
+        f"--junit-xml={report}",
+    ]
+    call([*kinds.pytest_command(), "scripts/gate/run_suites.py", *workers, *options], cleanup_s=2 * CLEANUP_S)
+    results = {result.name: result for result in reports.read(report)}
+    for suite in chosen:
+        whole = results.get(f"test[{suite.name}]", Result("", "failed", "pytest has not run this suite"))
+        summary.add(suite.name, whole, suite.report)
+
+
+def run(args: argparse.Namespace, chosen: list[Suite], summary: Summary) -> None:
+    packages = system_packages.missing(chosen)
+    if packages and (summary.is_ci or args.install):
         print(f"installing system packages: {' '.join(packages)}", flush=True)
         if not system_packages.install(packages):
-            print("apt-get cannot install them; install them yourself\n0 passed, 1 failed, 0 skipped")
-            return False
-        steps, chosen = choose(args)
-    logs = TARGET / "test-logs"
-    logs.mkdir(parents=True, exist_ok=True)
-    with open(TARGET / "test.lock", "w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit("scripts/test already runs in this checkout; wait for it, or stop it")
-        print(f"{len(chosen)} steps; their output is in {logs}", flush=True)
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, lambda number, _: sys.exit(128 + number))
-        touch_restored_files(ROOT, TARGET / "test-began")
-        memory = Memory(MEMORY, ROOT, steps, is_ignored=args.fresh)
-        return Run(chosen, args.jobs, logs, is_ci, memory, list(left_out(steps, chosen))).run()
+            summary.add("system packages", Result("", "failed", "apt-get cannot install them; install them yourself"))
+            return
+        chosen = choose(args)
+    elif packages:
+        summary.notes[f"these system packages are missing: {' '.join(packages)}; add --install to install them"] += 1
+    shutil.rmtree(LOGS, ignore_errors=True)
+    LOGS.mkdir()
+    print(f"{len(chosen)} suites; their output, and that of the build and the installations, is in {LOGS}", flush=True)
+    if not preparation.prepare(chosen, summary):
+        return
+    rust = [suite for suite in chosen if "nextest" in suite.command]
+    for suite in rust:
+        run_nextest(suite, summary)
+    run_pytest([suite for suite in chosen if suite not in rust and not suite.runs_alone], args.jobs, summary)
+    run_pytest([suite for suite in chosen if suite.runs_alone], 1, summary)
 
 
 def main() -> bool:
@@ -124,16 +134,23 @@ def main() -> bool:
     args = parser.parse_args()
     os.chdir(ROOT)
     try:
-        steps, chosen = choose(args)
+        chosen = choose(args)
     except ValueError as error:
         parser.exit(2, f"scripts/test: {error}\n")
-    if not args.list:
-        return run(args, steps, chosen)
-    memory = Memory(MEMORY, ROOT, steps)
-    for step in chosen:
-        last = memory.last(step)
-        print(f"{step.name:70}{last['seconds']:5.0f} s" + "  failed" * last["has_failed"] if last else step.name)
-    return True
+    if args.list:
+        print("\n".join(f"{suite.tier.name.lower():10}{suite.name}" for suite in chosen))
+        return True
+    TARGET.mkdir(parents=True, exist_ok=True)
+    with open(TARGET / "test.lock", "w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit("scripts/test already runs in this checkout; wait for it, or stop it")
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, lambda number, _: sys.exit(128 + number))
+        summary = Summary(is_ci=os.environ.get("CI", "").lower() not in ("", "0", "false"))
+        run(args, chosen, summary)
+    return summary.show()
 
 
 if __name__ == "__main__":

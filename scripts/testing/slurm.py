@@ -1,4 +1,4 @@
-"""Debian's Slurm with munge, in namespaces of its own, for tests and benchmarks. `scripts/test --install slurm` installs it."""
+"""Debian's Slurm with munge, in namespaces of its own, for tests and benchmarks. `scripts/test --install test_slurm` installs it."""
 
 from __future__ import annotations
 

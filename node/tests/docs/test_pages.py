@@ -1,6 +1,6 @@
 """Runs the examples of README.md and of every page in docs/ against real nodes.
 
-    scripts/test documentation                                       all pages
+    scripts/test --thorough docs         all pages
     pytest node/tests/docs -k sweeps     some pages; FNODE_BIN names a built program
 
 All blocks of a page run in order, in one shell, in an empty directory. The node `alpha` runs, unless the first call of

@@ -1,6 +1,6 @@
 """Runs the program with the loaders and libraries of old systems, and for Arm in qemu-user.
 
-    scripts/test "old systems"
+    scripts/test old_systems
 
 The tests build it as scripts/package does, but unoptimised. FNODE_TEST_X86_64 and FNODE_TEST_AARCH64 name built programs.
 """

@@ -1,4 +1,4 @@
-"""Pools on a real Slurm, also through a real sshd. `scripts/test --install slurm` installs Slurm."""
+"""Pools on a real Slurm, also through a real sshd. `scripts/test --install test_slurm` installs Slurm."""
 
 import os
 import shutil

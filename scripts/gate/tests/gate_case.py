@@ -2,16 +2,16 @@
 
 import contextlib
 import io
+import os
 import pathlib
 import shutil
-import sys
 import tempfile
 import unittest
+from unittest import mock
 
-from gate.python_tests import pytest
-from gate.suite_runner import Run, Step
-
-ROOT = pathlib.Path(__file__).resolve().parents[3]
+from gate import command, kinds
+from gate.reports import Summary
+from gate.suite import Suite
 
 
 class Case(unittest.TestCase):
@@ -28,27 +28,21 @@ class Case(unittest.TestCase):
 
     def python(self, *members):
         self.write("test_it.py", "import os, unittest\nclass It(unittest.TestCase):\n    " + "\n    ".join(members))
-        self.write("pytest.ini", "[pytest]\ncache_dir = target/pytest-cache")
-        return Step("suite", pytest(str(self.dir)), directory=self.dir)
+        report = str(self.dir / "report.xml")
+        words = [*kinds.pytest_command(), *kinds.PYTEST_OPTIONS, f"--junit-xml={report}", "test_it.py"]
+        return Suite("suite", words, directory=str(self.dir), report=report)
 
-    def node(self, text):
-        if not shutil.which("node"):
-            self.skipTest("it needs Node.js")
-        path = self.write("it.test.js", "const { test } = require('node:test');\n" + text)
-        return Step("suite", ["node", "--test", "--test-reporter=spec", path], directory=self.dir)
+    def expect(self, suites, passed, failed, skipped, is_ci=True):
+        summary, logs = Summary(is_ci), self.dir / "target/test-logs"
+        logs.mkdir(exist_ok=True)
+        with mock.patch.multiple(command, LOGS=logs, PLAN=logs / "suites.json"):
+            with mock.patch.dict(os.environ, CARGO_TARGET_DIR=str(logs.parent)):
+                command.run_pytest(suites, 1, summary)
+        return self.check_summary(summary, passed, failed, skipped)
 
-    def rust(self, text, **more):
-        """The step that builds a crate, and the one that tests it."""
-        self.write("Cargo.toml", '[package]\nname = "it"\nedition = "2024"')
-        self.write("src/lib.rs", text)
-        runner = [sys.executable, ROOT / "scripts/gate/rust_tests.py", "target/built.json"]
-        place = {"directory": self.dir, "variables": {"CARGO_TARGET_DIR": None}}
-        build = Step("build", [*runner, "--build"], prepares=True, **place)
-        return [build, Step("suite", [*runner, "--sources", "src/"], needs=("build",), **place, **more)]
-
-    def expect(self, steps, passed, failed, skipped, is_ci=True, memory=None):
+    def check_summary(self, summary, passed, failed, skipped):
         with contextlib.redirect_stdout(io.StringIO()) as printed:
-            has_passed = Run(steps, 1, self.dir / "target", is_ci, memory).run()
+            has_passed = summary.show()
         text, last = printed.getvalue(), f"{passed} passed, {failed} failed, {skipped} skipped"
         self.assertEqual((text.splitlines()[-1], has_passed), (last, not failed), text)
         return text

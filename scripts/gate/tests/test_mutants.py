@@ -3,7 +3,7 @@
 import runpy
 import unittest
 
-from gate.tests.gate_case import ROOT
+from gate.suite import ROOT
 
 
 class OwnTests(unittest.TestCase):

@@ -1,4 +1,4 @@
-"""The gate cannot pass by accident. These tests give it small suites, which the real test programs run."""
+"""What fails a run of scripts/test, with the real pytest, nextest and Node.js."""
 
 import os
 import re
@@ -7,141 +7,107 @@ import subprocess
 import sys
 from unittest import mock
 
-from gate.tests.gate_case import ROOT, Case
-
-from gate import allowed
-from gate import suites
-from gate import system_packages
-from gate.suite_runner import Step
-
-FAILS_ONCE = "def {0}(self): assert os.path.exists('{0}') or os.mkdir('{0}')"
+from gate import allowed, kinds, preparation, suites, system_packages
+from gate.reports import Result, Summary
+from gate.suite import ROOT, Suite, Tier
+from gate.tests.gate_case import Case
 
 
-class Skips(Case):
-    RUST = '#[test] fn runs() {}\n#[test] fn skips() { eprintln!("skipped: no disk"); println!("skipped: no disk") }'
-
-    def check(self, *steps):
-        self.assertIn("not tested: suite: no disk\n", self.expect(steps, 1, 0, 1, is_ci=False))
-        with mock.patch.object(allowed, "SKIPS", [("other", "no disk"), ("suite", "no")]):
-            self.assertIn("does not list this skip: suite: no disk\n", self.expect(steps, 1, 1, 0))
+class Results(Case):
+    def test_a_skip_fails_only_in_ci_and_unless_it_is_listed(self):
+        subtest = "def test_c(self):\n        with self.subTest(): self.skipTest('no disk')"
+        suite = self.python("def test_a(self): pass", "def test_b(self): self.skipTest('no disk')", subtest)
+        self.assertIn("does not list this skip: suite: no disk (2 tests)", self.expect([suite], 1, 2, 0))
+        self.assertIn("not tested: suite: no disk", self.expect([suite], 1, 0, 2, is_ci=False))
         with mock.patch.object(allowed, "SKIPS", [("suite", "no disk")]):
-            self.expect(steps, 1, 0, 1)
-
-    def test_pytest(self):
-        self.check(self.python("def test_a(self): pass", "def test_b(self): self.skipTest('no disk')"))
-
-    def test_node(self):
-        self.check(self.node("test('a', () => {}); test('b', { skip: 'no disk' }, () => {});"))
-
-    def test_cargo(self):
-        self.check(*self.rust(self.RUST))
-
-    def test_a_whole_class(self):
-        members = "@classmethod", "def setUpClass(cls): raise unittest.SkipTest('no disk')", "def test_a(self): pass"
-        self.assertIn("suite: no disk", self.expect([self.python(*members)], 0, 1, 0))
-
-    def test_a_skip_whose_reason_is_not_printed(self):
-        step = self.python("def test_a(self): self.skipTest('no disk')")
-        step.command.append("-rN")
-        self.assertIn("no reason is given", self.expect([step], 0, 1, 0))
-
-    def test_a_subtest(self):
-        body = "for name in 'ab':\n            with self.subTest(name): name == 'a' or self.skipTest('no disk')"
-        self.check(self.python(f"def test_a(self):\n        {body}"))
-
-    def test_a_whole_step(self):
-        self.expect([Step("page", ["true"], skip="it needs chromium")], 0, 1, 0)
-
-
-class Steps(Case):
-    def test_a_failed_installation_fails_only_in_ci(self):
-        install = Step("install", ["sh", "-c", "echo no index; exit 1"], if_it_fails="it cannot be installed")
-        steps = [install, Step("needs", ["true"], needs=("install",)), Step("wants", ["true"], wants=("install",))]
-        self.expect(steps, 1, 0, 2, is_ci=False)
-        self.assertIn("no index", self.expect(steps, 1, 2, 0))
-
-    def test_a_suite_without_tests_fails(self):
-        for steps in ([self.python("pass")], [self.node("")], self.rust("")):
-            self.expect(steps, 0, 1, 0, is_ci=False)
+            self.expect([suite], 1, 0, 2)
 
     def test_a_failed_subtest_fails_and_is_named(self):
-        step = self.python("def test_a(self):\n        with self.subTest(case='x (y)'): self.fail('wrong')")
-        self.assertIn("failed: suite: test_a\n", self.expect([step], 1, 1, 0))
+        suite = self.python("def test_a(self):\n        with self.subTest(case='x (y)'): self.fail('wrong')")
+        self.assertRegex(self.expect([suite], 0, 1, 0), "(?s)wrong.*failed: suite: test_a")
 
-    def test_a_rust_test_that_panics_crashes_or_exits_fails_alone(self):
-        bodies = ("", "panic!()", "std::process::abort()", "std::process::exit(0)")
-        self.expect(self.rust("".join(f"#[test] fn t{at}() {{ {it} }}" for at, it in enumerate(bodies))), 1, 3, 0)
+    def test_a_suite_fails_if_it_has_no_tests_or_ends_early_or_hangs(self):
+        empty = self.python("def test_a(self): os._exit(0)")
+        crash, hang = Suite("crash", ["sh", "-c", "echo broken; false"]), Suite("hang", ["sleep", "99"], timeout_s=1)
+        printed = self.expect([empty, crash, hang, Suite("good", ["true"])], 1, 3, 0)
+        self.assertRegex(printed, "(?s)it has run no test.*broken.*it took more than 1 s")
 
-    @mock.patch.object(allowed, "RETRIES", dict.fromkeys(["test_a", "test_b"], "a reason"))
     def test_only_listed_tests_get_a_second_try(self):
-        self.assertIn("FLAKY", self.expect([self.python(FAILS_ONCE.format("test_a"))], 1, 0, 0))
-        self.expect([self.python("def test_a(self): self.fail()")], 0, 1, 0)
-        self.expect([self.python(FAILS_ONCE.format("test_b"), FAILS_ONCE.format("test_c"))], 0, 2, 0)
-        self.expect([Step("crash", ["sh", "-c", "! mkdir ran"], directory=self.dir)], 0, 1, 0)
+        body = "(self): self.assertTrue(os.path.exists('ran') or os.mkdir('ran'))"
+        self.assertIn("FLAKY", self.expect([self.python(f"def {next(iter(allowed.RETRIES))}{body}")], 1, 0, 0))
+        (self.dir / "ran").rmdir()
+        self.expect([self.python(f"def test_a{body}")], 0, 1, 0)
 
-    def test_the_lists_name_what_exists(self):
-        names = [step.name for step in suites.all_steps(suites.GATE)]
-        for steps, _ in allowed.SKIPS:
-            self.assertTrue(any(re.fullmatch(steps, name) for name in names), steps)
+    def test_a_suite_gets_no_variable_of_xdist(self):
+        self.expect([Suite("variables", ["sh", "-c", "! env | grep -E '^(PYTEST_|PYTHONPATH)'"])], 1, 0, 0)
+
+    def test_the_report_of_node_is_read(self):
+        if not shutil.which("node"):
+            self.skipTest("it needs Node.js")
+        tests = "test('a', () => {}); test('b', { skip: 'no disk' }); test('c', () => { throw Error('wrong') })"
+        files = [
+            self.write("it.test.js", f"const {{ test }} = require('node:test'); {tests}"),
+            self.write("no.test.js", ""),
+        ]
+        with mock.patch.object(kinds, "file_of", lambda name, suffix: self.dir / f"{name}{suffix}"):
+            chosen = [kinds.node_tests(path.name[:2], [path], Tier.QUICK) for path in files]
+        self.assertRegex(self.expect(chosen, 1, 2, 1, is_ci=False), "(?s)wrong.*it has run no test.*it: no disk")
+
+    def test_the_report_of_nextest_is_read(self):
+        self.write("Cargo.toml", '[package]\nname = "it"\nedition = "2024"')
+        self.write(".config/nextest.toml", (ROOT / ".config/nextest.toml").read_text().partition("[[")[0])
+        bodies = ["", 'eprintln!("skipped: no disk")', 'panic!("wrong")', "std::process::abort()"]
+        self.write("src/lib.rs", "".join(f"#[test] fn t{number}() {{ {it} }}" for number, it in enumerate(bodies)))
+        variables = {**os.environ, "CARGO_TARGET_DIR": "target", "PATH": kinds.path_with("cargo-nextest")}
+        subprocess.run(["cargo", "nextest", "run"], cwd=self.dir, env=variables, capture_output=True)
+        summary = Summary(is_ci=False)
+        summary.add("Rust", Result("", "failed"), str(self.dir / "target/nextest/default/junit.xml"))
+        self.assertRegex(self.check_summary(summary, 1, 2, 1), "(?s)wrong.*not tested: Rust: no disk")
+
+    def test_a_failed_installation_fails_only_in_ci(self):
+        def install(tool):
+            return Result(tool, "failed" if tool == "hub" else "passed")
+
+        for is_ci in True, False:
+            summary, suite = Summary(is_ci), Suite("suite", ["true"], needs="hub", uses_program=False)
+            with mock.patch.object(preparation, "install", install):
+                self.assertTrue(preparation.prepare([suite], summary))
+            self.assertEqual(suite.skip, "it needs hub")
+            self.check_summary(summary, 0, int(is_ci), int(not is_ci))
+
+
+class Tables(Case):
+    def test_they_name_what_exists(self):
+        names = ["Rust", *(suite.name for suite in suites.all_suites(Tier.PACKAGING))]
+        self.assertEqual(sorted(names), sorted(set(names)))
+        self.assertEqual([it for it, _ in allowed.SKIPS if not any(re.fullmatch(it, name) for name in names)], [])
         tests = "".join(path.read_text() for path in ROOT.glob("node/tests/*/*.py"))
         self.assertEqual([name for name in allowed.RETRIES if f"def {name}(" not in tests], [])
 
+    def test_every_entry_has_its_modules_and_every_module_for_other_packages_has_an_entry(self):
+        tests = [test for entry in (*suites.SPECIAL, *suites.REPEATED) for test in entry.tests.split()]
+        paths = {ROOT / kinds.path_of(test).partition("::")[0] for test in tests}
+        self.assertEqual([path for path in paths if not path.exists()], [])
+        self.assertEqual(set(ROOT.glob("node/tests/*/with_*.py")) - paths, set())
 
-class Commands(Case):
-    def test_the_lints_of_rust_come_from_the_build_and_cover_all_targets(self):
-        shutil.copytree(ROOT / ".cargo", self.dir / ".cargo")
-        self.write("examples/it.rs", "fn main() {}")
-        steps = [step for step in suites.all_steps(suites.GATE) if step.name.startswith("lints of Rust")]
-        for step in steps:
-            step.directory, step.variables["CARGO_TARGET_DIR"] = self.dir, None
-        self.expect([self.rust("")[0], *steps], 2, 0, 0)
-        self.assertNotIn("Compiling", (self.dir / "target/lints-of-Rust.log").read_text())
-        for name, failed in ("src/lib.rs", 2), ("tests/it.rs", 1), ("examples/it.rs", 1):
-            self.write(name, "pub fn main() { let number = 1; assert!(number == number) }")
-            for _ in range(2):
-                self.assertIn("clippy::eq_op", self.expect(steps, 2 - failed, failed, 0))
-            self.write(name, "")
+    def test_only_later_tiers_need_containers_and_networks(self):
+        def needed(tier):
+            chosen = [suite for suite in (suites.rust_tests(tier), *suites.all_suites(tier)) if suite.tier <= tier]
+            return {program for suite in chosen for program in system_packages.programs_of(suite)}
 
-    def test_system_packages_are_installed_only_on_request_and_for_the_selected_steps(self):
-        """On this path, npm is missing, and apt-get only leaves a file."""
-        programs = {"apt-get": f'echo "$@" > {self.dir}/called', "sudo": 'exec "$@"'}
+        self.assertEqual(needed(Tier.DEFAULT), {"npm"})
+        self.assertNotIn("dockerd", needed(Tier.GATE))
+
+    def test_system_packages_are_installed_only_on_request(self):
+        """On this path, npm is missing, and apt-get only leaves a file and fails."""
+        programs = {"apt-get": f'echo "$@" > {self.dir}/called; [ "$4" = update ]', "sudo": 'exec "$@"'}
         for name, text in programs.items():
             self.write(f"bin/{name}", f"#!/bin/sh\n{text}").chmod(0o755)
-        for name in ("bash", "dirname", "env"):
-            (self.dir / "bin" / name).symlink_to(shutil.which(name))
+        (self.dir / "bin/env").symlink_to(shutil.which("env"))
         variables = {"PATH": str(self.dir / "bin"), "CARGO_TARGET_DIR": str(self.dir / "target")}
-        cases = {"--all --install --list": 0, "--help": 0, "--lis": 2, "--install no-such-step": 2, "JavaScript": 0}
-        for words, code in {**cases, "--install JavaScript": 0}.items():
+        cases = {"--all --install --list": 0, "--help": 0, "--lis": 2, "--install no-such-suite": 2}
+        for words, code in {**cases, "--install JavaScript": 1}.items():
             command = [sys.executable, "-B", "-m", "gate.command", *words.split()]
             done = subprocess.run(command, cwd=ROOT / "scripts", env=variables, capture_output=True)
             self.assertEqual((done.returncode, (self.dir / "called").exists()), (code, words not in cases), done)
         self.assertRegex((self.dir / "called").read_text(), "--no-install-recommends nodejs npm$")
-
-    def test_only_later_tiers_need_containers_and_networks(self):
-        def needed(tier):
-            steps = [step for step in suites.all_steps(tier) if step.tier <= tier]
-            return {program for step in steps for program in system_packages.programs_of(step)}
-
-        self.assertEqual(needed(suites.DEFAULT), {"npm"})
-        self.assertNotIn("dockerd", needed(suites.GATE))
-        self.assertEqual(needed(suites.PACKAGING), {program for program, *_ in system_packages.NEEDS})
-
-    def test_mypy_checks_calls_into_other_folders_but_not_exempt_files(self):
-        for name in (
-            "scripts/lint",
-            "scripts/test-tools",
-            "scripts/gate/__init__.py",
-            "scripts/gate/checkout.py",
-            "mypy.ini",
-            "ruff.toml",
-        ):
-            self.write(name, (ROOT / name).read_text()).chmod(0o755)
-        self.write(".config/unlinted.txt", "scripts/lint\nscripts/test-tools\nscripts/testing/old.py\n")
-        self.write("scripts/testing/__init__.py", "")
-        self.write("scripts/testing/old.py", "wrong: int = ''\nclass Lab:\n    def start(self): pass\n")
-        variables = {**os.environ, "CARGO_TARGET_DIR": str(suites.TARGET)}
-        for method, code in (("start", 0), ("missing", 1)):
-            self.write("scripts/benchmarks/new.py", f"from testing.old import Lab\n\nLab().{method}()\n")
-            done = subprocess.run([self.dir / "scripts/lint", "types"], env=variables, capture_output=True, text=True)
-            self.assertEqual(done.returncode, code, done)
-        self.assertIn('"Lab" has no attribute "missing"', done.stdout)
