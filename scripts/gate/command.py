@@ -17,7 +17,7 @@ from pathlib import Path
 
 from gate import kinds, preparation, reports, suites, system_packages
 from gate.reports import Result, Summary
-from gate.suite import CLEANUP_S, CPUS, LOGS, PLAN, ROOT, TARGET, Suite, Tier, call
+from gate.suite import CLEANUP_S, CPUS, LOGS, PLAN, RESTORED_VARIABLES, ROOT, TARGET, Suite, Tier, call
 
 EXAMPLES = """examples:
   scripts/test proto                      the unit tests of the rules, and some seeds of the simulator
@@ -87,6 +87,8 @@ def run_nextest(suite: Suite, summary: Summary) -> None:
 def run_pytest(chosen: list[Suite], jobs: int, summary: Summary) -> None:
     if not chosen:
         return
+    restored = {name: os.environ[name] for name in RESTORED_VARIABLES if name in os.environ}
+    chosen = [dataclasses.replace(suite, variables={**restored, **suite.variables}) for suite in chosen]
     PLAN.write_text(json.dumps([dataclasses.asdict(suite) for suite in chosen], indent=1))
     report = LOGS / f"suites-{'alone' if chosen[0].runs_alone else 'together'}.xml"
     # With larger portions, one worker would get all the long suites.

@@ -11,7 +11,7 @@ from typing import Callable
 import pytest
 
 from gate import allowed, reports
-from gate.suite import PLAN, ROOT, Suite, call
+from gate.suite import PLAN, RESTORED_VARIABLES, ROOT, Suite, call
 
 SUITES = [Suite(**fields) for fields in json.loads(PLAN.read_text())]
 
@@ -19,7 +19,8 @@ SUITES = [Suite(**fields) for fields in json.loads(PLAN.read_text())]
 def environment_of(suite: Suite) -> dict[str, str]:
     """The variables of this pytest and its workers must not reach the suite."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    inherited.pop("PYTHONPATH", None)
+    for name in RESTORED_VARIABLES:
+        inherited.pop(name, None)
     return {**inherited, **suite.variables}
 
 

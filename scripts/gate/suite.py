@@ -21,6 +21,8 @@ TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 LOGS = TARGET / "test-logs"
 # The suites that scripts/test has chosen for pytest, as JSON.
 PLAN = LOGS / "suites.json"
+# pytest, its workers and readline set these variables for themselves. A suite gets the values of the user.
+RESTORED_VARIABLES = ("PYTHONPATH", "COLUMNS", "LINES")
 CPUS = len(os.sched_getaffinity(0))
 OWN_VERSION = "{}.{}".format(*sys.version_info)
 # Time for a command to stop its nodes after an interrupt.

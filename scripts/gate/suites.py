@@ -7,7 +7,6 @@ The markers of pytest.ini choose the tests within a suite, and .config/nextest.t
 
 from __future__ import annotations
 
-import os
 import shutil
 import sys
 from typing import Iterator
@@ -252,7 +251,4 @@ def all_suites(run_tier: Tier) -> list[Suite]:
     suites += [entry.suite(run_tier) for entry in (*SPECIAL, *REPEATED, *other_pythons(), *modules())]
     for suite in suites:
         suite.variables.setdefault("FNODE_TEST_TIER", kinds.depth(suite.tier, run_tier))
-        # A worker of pytest-xdist changes this variable for itself.
-        if "PYTHONPATH" in os.environ:
-            suite.variables.setdefault("PYTHONPATH", os.environ["PYTHONPATH"])
     return sorted(suites, key=lambda suite: (suite.tier == QUICK, not suite.name.startswith(FIRST)))

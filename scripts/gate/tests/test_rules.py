@@ -38,8 +38,11 @@ class Results(Case):
         (self.dir / "ran").rmdir()
         self.expect([self.python(f"def test_a{body}")], 0, 1, 0)
 
-    def test_a_suite_gets_no_variable_of_xdist(self):
-        self.expect([Suite("variables", ["sh", "-c", "! env | grep -E '^(PYTEST_|PYTHONPATH)'"])], 1, 0, 0)
+    def test_a_suite_gets_the_variables_of_the_user_and_none_of_pytest(self):
+        with mock.patch.dict(os.environ, {"PATH": os.environ["PATH"], "LINES": "7"}, clear=True):
+            self.expect([Suite("variables", ["env"])], 1, 0, 0)
+        printed = (self.dir / "target/test-logs/variables.log").read_text()
+        self.assertEqual(set(re.findall(r"(?m)^(?!LC_)\w+", printed)), {"CARGO_TARGET_DIR", "LINES", "PATH"})
 
     def test_the_report_of_node_is_read(self):
         if not shutil.which("node"):
