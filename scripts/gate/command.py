@@ -1,4 +1,4 @@
-"""Installs the tools of the tests, builds the program, and calls cargo nextest and pytest.
+"""Installs the tools of the tests, builds the program, and runs the suites with pytest and cargo nextest.
 
 Without options: lints, unit tests, the data of releases, and real nodes on the main paths.
 """
@@ -13,7 +13,6 @@ import os
 import shutil
 import signal
 import sys
-from pathlib import Path
 
 from gate import kinds, preparation, reports, suites, system_packages
 from gate.reports import Result, Summary
@@ -72,16 +71,12 @@ def choose(args: argparse.Namespace) -> list[Suite]:
     return [suite for suite in allowed if any(word.lower() in suite.name.lower() for word in args.words)]
 
 
-def run_nextest(suite: Suite, summary: Summary) -> None:
-    Path(suite.report).unlink(missing_ok=True)
-    if suite.skip:
-        summary.add(suite.name, Result("", "skipped", suite.skip))
-        return
-    code = call(suite.command, env={**os.environ, **suite.variables})
-    whole = Result("", "failed", f"the exit code of nextest is {code}") if code else Result("", "passed")
-    if os.path.exists(suite.report):
-        shutil.copy(suite.report, suite.log.with_suffix(".xml"))
-    summary.add(suite.name, whole, suite.report)
+def for_workers(chosen: list[Suite], jobs: int) -> list[Suite]:
+    """Each worker of xdist begins with two neighbours. With 3 workers, the order 1 4 2 5 3 6 starts the first three."""
+    head = chosen[: 2 * jobs]
+    if len(head) < 2 * jobs:
+        return chosen
+    return [suite for worker in range(jobs) for suite in head[worker::jobs]] + chosen[len(head) :]
 
 
 def run_pytest(chosen: list[Suite], jobs: int, summary: Summary) -> None:
@@ -89,7 +84,7 @@ def run_pytest(chosen: list[Suite], jobs: int, summary: Summary) -> None:
         return
     restored = {name: os.environ[name] for name in RESTORED_VARIABLES if name in os.environ}
     chosen = [dataclasses.replace(suite, variables={**restored, **suite.variables}) for suite in chosen]
-    PLAN.write_text(json.dumps([dataclasses.asdict(suite) for suite in chosen], indent=1))
+    PLAN.write_text(json.dumps([dataclasses.asdict(suite) for suite in for_workers(chosen, jobs)], indent=1))
     report = LOGS / f"suites-{'alone' if chosen[0].runs_alone else 'together'}.xml"
     # With larger portions, one worker would get all the long suites.
     workers = [f"--numprocesses={min(jobs, len(chosen))}", "--dist=load", "--maxschedchunk=1"]
@@ -106,7 +101,8 @@ def run_pytest(chosen: list[Suite], jobs: int, summary: Summary) -> None:
     results = {result.name: result for result in reports.read(report)}
     for suite in chosen:
         whole = results.get(f"test[{suite.name}]", Result("", "failed", "pytest has not run this suite"))
-        summary.add(suite.name, whole, suite.report)
+        # The report of a suite that has not run may be that of an earlier run.
+        summary.add(suite.name, whole, suite.report if whole.name and not suite.skip else "")
 
 
 def run(args: argparse.Namespace, chosen: list[Suite], summary: Summary) -> None:
@@ -121,14 +117,11 @@ def run(args: argparse.Namespace, chosen: list[Suite], summary: Summary) -> None
         summary.notes[f"these system packages are missing: {' '.join(packages)}; add --install to install them"] += 1
     shutil.rmtree(LOGS, ignore_errors=True)
     LOGS.mkdir()
-    print(f"{len(chosen)} suites; their output, and that of the build and the installations, is in {LOGS}", flush=True)
+    print(f"{len(chosen)} suites; their output, and that of the installations, is in {LOGS}", flush=True)
     if not preparation.prepare(chosen, summary):
         return
-    rust = [suite for suite in chosen if "nextest" in suite.command]
-    for suite in rust:
-        run_nextest(suite, summary)
-    run_pytest([suite for suite in chosen if suite not in rust and not suite.runs_alone], args.jobs, summary)
     run_pytest([suite for suite in chosen if suite.runs_alone], 1, summary)
+    run_pytest([suite for suite in chosen if not suite.runs_alone], args.jobs, summary)
 
 
 def main() -> bool:

@@ -130,7 +130,9 @@ def nextest(name: str, tier: Tier, *options: str, **more: Any) -> Suite:
     variables = {"FNODE_TEST_IS_BUILT": "1", "FNODE_TEST_TIER": "quick" if tier < Tier.GATE else profile}
     variables["PATH"] = path_with("cargo-nextest")
     report = str(ROOT / "target/nextest" / profile / "junit.xml")
-    return Suite(name, command, Tier.QUICK, "cargo-nextest", variables=variables, report=report, **more)
+    return Suite(
+        name, command, Tier.QUICK, "cargo-nextest", variables=variables, report=report, timeout_s=3 * 3600, **more
+    )
 
 
 def path_with(tool: str) -> str:

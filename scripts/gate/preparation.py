@@ -39,20 +39,14 @@ def compile_package(tools: list[str]) -> None:
         subprocess.call([kinds.find_python(version), "-m", "compileall", "-q", *ROOT.glob("node/sdk/foundations*/")])
 
 
-def build(suites: list[Suite]) -> Result:
+def build(suites: list[Suite]) -> bool:
     """The build of all tests contains that of the program. The rules alone are built by nextest."""
     commands = []
     if any(suite.name == "Rust" for suite in suites):
         commands.append("cargo test --no-run --locked --workspace --tests".split())
     if commands or (not kinds.GIVEN_PROGRAM and any(suite.uses_program and not suite.skip for suite in suites)):
         commands.append("cargo build --locked --workspace --bin fnode".split())
-    for command in commands:
-        print(*command, flush=True)
-        log = file_of("build", ".log")
-        with log.open("wb") as output:
-            if subprocess.call(command, env={**os.environ, **HUGE_PAGES}, stdout=output, stderr=output):
-                return Result("build", "failed", log.read_text(errors="replace"))
-    return Result("build", "passed")
+    return all(subprocess.call(command, env={**os.environ, **HUGE_PAGES}) == 0 for command in commands)
 
 
 def prepare(suites: list[Suite], summary: Summary) -> bool:
@@ -64,13 +58,13 @@ def prepare(suites: list[Suite], summary: Summary) -> bool:
     with ThreadPoolExecutor(1) as pool:
         pending = [pool.submit(install, tool) for tool in tools if tool not in RELEASES]
         try:
-            built = build(suites)
+            is_built = build(suites)
             installed = [future.result() for future in pending]
         finally:
             for future in pending:
                 future.cancel()
-    if built.outcome == "failed":
-        summary.add("build", built)
+    if not is_built:
+        summary.add("build", Result("", "failed", "the errors of Cargo are above"))
         return False
     installed += [install(tool) for tool in tools if tool in RELEASES]
     essential = {f"pytest-{OWN_VERSION}", "cargo-nextest"}

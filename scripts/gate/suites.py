@@ -154,7 +154,7 @@ REPEATED = [
 FIRST = tuple(
     """
     sdk/test_offline sdk/test_job_process sdk/test_warm sdk/test_projects sdk/test_parallel sweeps/test_sweeps
-    package/test_cache_cases package/test_cache_mutations releases outages power run/ containers workspaces
+    package/test_cache_cases package/test_cache_mutations releases outages power run/ containers services training workspaces
     """.split()
 )
 
@@ -232,7 +232,8 @@ def checks() -> Iterator[Suite]:
 
 
 def rust_tests(run_tier: Tier) -> Suite:
-    return kinds.nextest("Rust", run_tier, "--tests", wants="minio" if run_tier >= GATE else "")
+    has_clusters = run_tier >= GATE
+    return kinds.nextest("Rust", run_tier, "--tests", wants="minio" if has_clusters else "", runs_alone=has_clusters)
 
 
 def rules(run_tier: Tier) -> Suite:
