@@ -51,8 +51,8 @@ pub enum InjectedBug {
     SameLabels = 18,
     /// I13: makes the id of a run from the clock of the node, and not from the tick.
     IdFromClock = 19,
-    /// I14: places and coordinates jobs without a look at the features of nodes.
-    IgnoreFeatures = 20,
+    /// I14: places and coordinates jobs without a look at the protocol of nodes.
+    IgnoreProtocol = 20,
     /// I3: gives a job any free GPUs, whatever their model is.
     AnyGpu = 21,
     /// I15: offers and starts jobs that are on hold.
@@ -147,7 +147,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 56] = [
     (InjectedBug::ForgetReplicas, "forget-replicas", "I11"),
     (InjectedBug::SameLabels, "same-labels", "I12"),
     (InjectedBug::IdFromClock, "id-from-clock", "I13"),
-    (InjectedBug::IgnoreFeatures, "ignore-features", "I14"),
+    (InjectedBug::IgnoreProtocol, "ignore-protocol", "I14"),
     (InjectedBug::AnyGpu, "any-gpu", "I3"),
     (InjectedBug::IgnoreHold, "ignore-hold", "I15"),
     (InjectedBug::IgnoreArrayLimit, "ignore-array-limit", "I15"),

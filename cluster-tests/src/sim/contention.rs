@@ -2,7 +2,6 @@
 
 use proto::cluster::edits::JobEdit;
 use proto::history::record::{Record, RecordKey};
-use proto::model::feature::Feature;
 use proto::model::job::{IndexRanges, OnLost};
 use proto::{AttemptId, ByteSize, GroupId, GroupSpec, JobId, Member, Requirement};
 use rand::RngExt as _;
@@ -40,7 +39,7 @@ pub(crate) fn add_options(spec: &mut GroupSpec, rng: &mut StdRng) {
         let behaviour = Behaviour { length_ms: 30_000, fails_percent: 70 };
         (spec.command, spec.array) = (behaviour.command(), IndexRanges::from_indices(0..4));
         (spec.retries, spec.on_lost) = (1, OnLost::Rerun);
-        Feature::Preemption.require(&mut spec.requirement, true);
+        spec.requirement.flags.is_preemptible = true;
     }
     if spec.len() % 4 == 3 || spec.retries == 2 {
         spec.edit_options(|options| options.cache = Some(true));

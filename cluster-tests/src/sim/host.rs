@@ -31,7 +31,6 @@ pub(crate) struct Host {
     pub(crate) id: NodeId,
     pub(crate) identity: Identity,
     pub(crate) capacity: Capacity,
-    pub(crate) software: &'static str,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
     pub(crate) runner: Runner,
@@ -127,7 +126,6 @@ impl Host {
             snapshot_rules: plan.snapshot_rules,
             patience: plan.patience,
             lost_disk: false,
-            software: SOFTWARE,
             disk_full: false,
             saturation: Saturation::default(),
         }
@@ -144,7 +142,7 @@ impl Host {
             identity: self.identity.clone(),
             incarnation: self.disk.incarnation,
             name: self.name(),
-            software: self.software.to_owned(),
+            software: SOFTWARE.to_owned(),
             heads: self.disk.heads(),
             hlc: self.disk.last_time_of(self.id),
             latest: self.disk.latest_time(),
@@ -183,7 +181,7 @@ impl Host {
 
     /// The entry of an earlier incarnation, in which this host joined the cluster.
     pub(crate) fn joined(&self) -> VerifiedEntry {
-        let joined = Event::MemberJoined { name: self.name(), software: self.software.to_owned() };
+        let joined = Event::MemberJoined { name: self.name(), software: SOFTWARE.to_owned() };
         self.identity.sign(Entry {
             position: Position { log: LogId { author: self.id, incarnation: 1 }, seq: 1 },
             hlc: Hlc { unix_ms: EPOCH_MS, counter: 0 },

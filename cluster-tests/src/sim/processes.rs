@@ -7,7 +7,7 @@ use proto::{AttemptId, ContentId, JobState};
 use rand::RngExt as _;
 use rules::effects::core_io::{Input, Run};
 
-use super::invariants::{Violation, endings, i14_features};
+use super::invariants::{Violation, endings, i14_protocol};
 use super::runner::Phase;
 use super::workload::{Behaviour, ending, length_us};
 use super::world::{SimEvent, World};
@@ -21,7 +21,7 @@ impl World {
         if run.attempt.node_rank() == 0 {
             self.checks.once.on_run(host, &self.hosts, run.attempt)?;
         }
-        i14_features::check(host, &self.hosts[host], &run.spec)?;
+        i14_protocol::check(host, &self.hosts[host], &run.spec)?;
         self.checks.checkpoints.on_run(&run, &self.hosts)?;
         if let Some(submission) = self.submissions.get(&run.attempt.job.group) {
             self.checks.sweeps.on_run(&run, &submission.spec, &self.hosts)?;

@@ -30,7 +30,7 @@ pub(crate) fn add_nodes(spec: &mut GroupSpec, hosts: usize, rng: &mut StdRng) {
     let (min, is_preemptible) = (rng.random_range(2..=hosts), spec.requirement.is_preemptible());
     spec.requirement =
         Requirement { cpu_milli: if rng.random_bool(0.7) { CPU_MILLI } else { 1_000 }, ..Requirement::default() };
-    proto::model::feature::Feature::Preemption.require(&mut spec.requirement, is_preemptible);
+    spec.requirement.flags.is_preemptible = is_preemptible;
     if spec.len() > 3 {
         spec.array = IndexRanges::from_indices(0..3);
     }

@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use rules::effects::core_io::{Effect, Input, News, Reply};
 use rules::storage::output_replication::JobArtifacts;
 
-use super::invariants::i14_features;
+use super::invariants::i14_protocol;
 use super::invariants::{Violation, i18_temporary, i29_changes, limits};
 use super::runner::Phase;
 use super::trace::brief_message;
@@ -30,7 +30,7 @@ impl World {
                     limits::check_message(host, &message)?;
                 }
                 if let Message::Offer(offer) = &message {
-                    i14_features::check(host, &self.hosts[host], &offer.spec)?;
+                    i14_protocol::check(host, &self.hosts[host], &offer.spec)?;
                 }
                 self.send(host, to, message);
             }

@@ -2,7 +2,6 @@
 
 use proto::cluster::temporary_message::Files;
 use proto::history::entry::FIRST_INCARNATION;
-use proto::model::feature::Feature;
 use proto::model::job::BundleRef;
 use proto::{AttemptId, ContentId, GroupSpec, NodeId};
 use rand::RngExt as _;
@@ -39,7 +38,6 @@ impl Plan {
 impl Host {
     pub(crate) fn with_kind(mut self, index: usize, plan: &Plan) -> Self {
         let Some(permanent) = plan.permanent else { return self };
-        self.capacity.labels.extend(Feature::labels());
         if index >= permanent {
             self.capacity.make_temporary(None, None);
             self.disk.incarnation = FIRST_INCARNATION;

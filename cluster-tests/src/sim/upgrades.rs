@@ -1,7 +1,7 @@
-//! Clusters in which hosts begin with an earlier release, and are upgraded while jobs run. Each release is the current
-//! core with the version and the labels of that release.
+//! Clusters in which hosts begin with the release before this one, and are upgraded while jobs run. That release is the
+//! current core without a protocol number.
 
-use proto::model::feature::Feature;
+use proto::model::protocol::{self, PROTOCOL};
 use rand::RngExt as _;
 
 use super::faults::Fault;
@@ -9,11 +9,6 @@ use super::host::Host;
 use super::invariants::Violation;
 use super::plan::Plan;
 use super::world::{SimEvent, World};
-
-/// The oldest release that is not refused.
-pub(crate) const OLDEST_RELEASE: &str = "0.3.0";
-/// A feature which that release lacks. The sweeps of these plans need it.
-pub(crate) const NEWER_FEATURE: Feature = Feature::StartOptions;
 
 impl Plan {
     /// The plan of `seed` with sweeps, and with hosts of two releases.
@@ -25,21 +20,15 @@ impl Plan {
 
 impl Host {
     pub(crate) fn with_release(mut self, index: usize, plan: &Plan) -> Self {
-        match index % 3 {
-            _ if plan.contention || plan.long_work => self.install_current_release(),
-            _ if !plan.upgrades => {}
-            1 if index < plan.hosts => {
-                self.software = OLDEST_RELEASE;
-                self.capacity.labels.extend(Feature::labels().take(Feature::Engines as usize + 1));
-            }
-            _ => self.install_current_release(),
+        let is_behind = plan.upgrades && index % 3 == 1 && index < plan.hosts;
+        if !is_behind {
+            self.install_current_release();
         }
         self
     }
 
     fn install_current_release(&mut self) {
-        self.software = "0.5.0";
-        self.capacity.labels.extend(Feature::labels());
+        self.capacity.labels.insert(protocol::label(PROTOCOL), String::new());
     }
 }
 

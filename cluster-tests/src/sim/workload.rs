@@ -115,10 +115,8 @@ impl World {
             self.checks.changes.on_submitted(group, &self.hosts[host]);
         }
         let mut spec = if self.plan.churn { churn_spec(self.submissions.len()) } else { self.any_spec(host) };
-        if self.plan.sweeps && self.hosts[host].software != super::upgrades::OLDEST_RELEASE && self.rng.random_bool(0.8)
-        {
+        if self.plan.sweeps && self.rng.random_bool(0.8) {
             super::sweeps::make_sweep(&mut spec, &mut self.rng);
-            super::upgrades::NEWER_FEATURE.require(&mut spec.requirement, self.plan.upgrades);
         }
         if self.plan.contention {
             super::contention::add_options(&mut spec, &mut self.rng);
@@ -289,7 +287,7 @@ fn any_requirement(rng: &mut StdRng, here: &proto::Capacity) -> Requirement {
         }
         5 => {
             requirement.labels = here.labels.clone();
-            proto::model::feature::Feature::Preemption.require(&mut requirement, false);
+            requirement.labels.retain(|key, _| proto::model::protocol::number_in(key).is_none());
             requirement.data = here.data.clone();
         }
         _ => {}

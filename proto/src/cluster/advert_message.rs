@@ -1,4 +1,4 @@
-//! The change of an advert, in a few bytes. Only nodes with `Feature::Changes` get it.
+//! The change of an advert, in a few bytes.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +17,11 @@ pub enum AdvertMessage {
     Used { since: u64, version: (u64, u64), used: Reservation },
     /// The sender has none of these adverts, and needs the whole one.
     Repeat,
-    /// All room that the sender keeps for waiting jobs. Only nodes with `Feature::Reservations` get it.
+    /// All room that the sender keeps for waiting jobs.
     Reserved(Vec<ReservedRoom>),
     /// Only these nodes get it, too.
     Notes(QueueNotes),
-    /// These attempts have given their room back. Only coordinators of contested groups with `Feature::Plan` get it.
+    /// These attempts have given their room back. Only coordinators of contested groups get it.
     Vacated(Vec<AttemptId>),
 }
 

@@ -1,4 +1,4 @@
-//! The question whether an attempt really runs, and how much work it has. Only nodes with `Feature::Outages` get it.
+//! The question whether an attempt really runs, and how much work it has.
 
 use serde::{Deserialize, Serialize};
 

@@ -12,7 +12,6 @@ use crate::history::record::{GroupRecord, JobRecord, Marks, Stamp};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::model::gpus::{CUDA_LABEL, CudaCode};
 use crate::model::id::{AttemptId, GroupId, JobId, Member, NodeId};
-use crate::model::role::JobRole;
 use crate::model::time::Hlc;
 
 pub use resources::{JobResources, ResourceHistory};
@@ -209,12 +208,6 @@ impl GroupRecord {
         let tag = job.and_then(|job| job.marks.tags.get(REQUEUE)).or_else(|| self.marks.tags.get(REQUEUE));
         let text = tag.and_then(|(_, text)| text.as_deref());
         text.is_some_and(|text| text.split(' ').any(|id| id == attempt.of_rank(0).to_string()))
-    }
-
-    /// Whether a coordinator without `Feature::Levers` would ignore an edit, although every node can run the jobs.
-    pub fn needs_levers(&self) -> bool {
-        let is_sweep = || self.submitted.as_ref().is_some_and(|it| matches!(it.spec.role, JobRole::Sweep { .. }));
-        self.is_first() || (self.marks.has(ARRAY_LIMIT) && is_sweep())
     }
 
     /// The last limit that was set for the jobs of an array, or for the trials of a sweep. 0: no limit.

@@ -1,5 +1,5 @@
-//! [`Message::Hold`] with the new files of the submission, so that the holder need not ask for them. Daemons exchange it
-//! if both have `Feature::Changes`, and their cores see the plain message.
+//! [`Message::Hold`] with the new files of the submission, so that the holder need not ask for them. Daemons exchange it,
+//! and their cores see the plain message.
 
 use serde::{Deserialize, Serialize};
 

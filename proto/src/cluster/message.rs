@@ -124,7 +124,7 @@ pub enum Message {
     /// written to the log.
     SecretChanged(Box<SecretChange>),
     /// Carries every new kind of message, and every new version of one. The receiver ignores a kind or version that it
-    /// does not know. Send it only to nodes with the [`crate::model::feature::Feature`] that it belongs to.
+    /// does not know.
     Framed(Frame),
 }
 

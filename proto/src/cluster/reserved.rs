@@ -17,10 +17,9 @@ pub struct ReservedRoom {
 /// What a node tells the others for their explanations. No decision depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueNotes {
-    /// The reservations with free GPUs that still yield to users with a lower share. Only 0.5.0 has any.
+    /// Unused, like `elastic`. Both keep the layout of the message.
     pub yielding: Vec<ReservedRoom>,
     pub kept_quotas: Vec<KeptQuota>,
-    /// The running groups that count in a quota with more nodes than they have. Only 0.5.0 sends and reads it.
     pub elastic: Vec<GroupId>,
 }
 

@@ -52,9 +52,9 @@ pub enum Outlook {
     Free,
     /// As soon as preemptible jobs have given way.
     Yielded,
-    /// Within this many seconds, according to the timeouts of its jobs. Only earlier releases say so.
+    /// Unused. It keeps the numbers of the later variants.
     Within(u64),
-    /// After this number of earlier claims, and after about this many seconds. Only earlier releases count these.
+    /// When other jobs have ended. Both numbers are unused.
     After(u32, u32),
     /// Services or workspaces hold the room, or the worker takes no such jobs now.
     Never,

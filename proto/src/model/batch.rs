@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
-use crate::model::feature::Feature;
 
 /// The labels that the headers name, as in `gpu&a100|h100`. `|` binds more tightly.
 pub const LABELS: &str = "SBATCH_CONSTRAINT";
@@ -80,8 +79,8 @@ pub fn adapt(
 
 /// Lets the job reserve what its headers ask for on whichever node it gets.
 pub fn require_whole(required: &mut Requirement, variables: &BTreeMap<String, String>) {
-    Feature::AllCpus.require(required, variables.contains_key(EXCLUSIVE));
-    Feature::AllMemory.require(required, variables.contains_key(ALL_MEMORY) && required.memory.0 == 0);
+    required.flags.takes_all_cpus = variables.contains_key(EXCLUSIVE);
+    required.flags.takes_all_memory = variables.contains_key(ALL_MEMORY) && required.memory.0 == 0;
 }
 
 #[cfg(test)]

@@ -196,7 +196,7 @@ impl Manifest {
         }
     }
 
-    /// Like [`Self::check`], but also refuses what nodes without [`crate::model::feature::Feature::AnyNames`] cannot unpack:
+    /// Like [`Self::check`], but also refuses what may mean something else on another machine:
     /// links to the outside, paths that differ only in case, backslashes, and names that are not UTF-8.
     ///
     /// # Errors

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::feature::Feature;
 use crate::model::job::GroupSpec;
+use crate::model::protocol;
 use crate::model::size::ByteSize;
+use crate::model::stored_requirement::UnusedLabels;
 
 /// Disk space that stored files leave free, for the log, the users' own files and the system.
 pub const STORE_RESERVE: ByteSize = ByteSize(256 << 20);
@@ -62,8 +63,9 @@ pub struct Gpu {
     pub cuda: String,
 }
 
-/// The resources that a job needs.
+/// The resources that a job needs. [`crate::model::stored_requirement`] has its stored form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Requirement {
     /// CPUs in thousandths. 0 only for an external process that is tracked as a job.
     pub cpu_milli: u32,
@@ -80,6 +82,39 @@ pub struct Requirement {
     pub nodes: BTreeSet<String>,
     /// Paths that must exist on the node.
     pub data: BTreeSet<String>,
+    /// The least [`protocol::PROTOCOL`] of the nodes that run or coordinate the job. 0: any.
+    #[serde(skip)]
+    pub protocol: u32,
+    #[serde(skip)]
+    pub flags: JobFlags,
+    #[serde(skip)]
+    pub unused_labels: UnusedLabels,
+}
+
+/// How a job uses its node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobFlags {
+    /// It only uses what is idle, and gives way to other jobs.
+    pub is_preemptible: bool,
+    /// It reserves all CPUs of its node, as with `#SBATCH --exclusive`.
+    pub takes_all_cpus: bool,
+    /// It reserves all memory of its node, as with `#SBATCH --mem=0`.
+    pub takes_all_memory: bool,
+    /// It has `--nodes`, `--processes` or `--engine`.
+    pub has_ranks: bool,
+    /// One of its inputs is a model of the Hub.
+    pub uses_hub: bool,
+    /// The project's own tool builds the environment, and installs the packages in the project too.
+    pub installs_project: bool,
+    /// How a sweep writes its values into commands. See [`crate::sweep::command`].
+    pub has_exact_values: bool,
+}
+
+impl Requirement {
+    #[must_use]
+    pub fn is_preemptible(&self) -> bool {
+        self.flags.is_preemptible
+    }
 }
 
 impl Default for Requirement {
@@ -93,6 +128,9 @@ impl Default for Requirement {
             labels: BTreeMap::new(),
             nodes: BTreeSet::new(),
             data: BTreeSet::new(),
+            protocol: 0,
+            flags: JobFlags::default(),
+            unused_labels: UnusedLabels::default(),
         }
     }
 }
@@ -191,8 +229,8 @@ impl UnmetRequirement {
 impl Capacity {
     /// The CPUs and the memory that a job takes on this node.
     pub fn taken_by(&self, requirement: &Requirement) -> (u32, ByteSize) {
-        let cpu_milli = if Feature::AllCpus.is_required(requirement) { self.cpu_milli } else { 0 };
-        let memory = if Feature::AllMemory.is_required(requirement) { self.memory } else { ByteSize(0) };
+        let cpu_milli = if requirement.flags.takes_all_cpus { self.cpu_milli } else { 0 };
+        let memory = if requirement.flags.takes_all_memory { self.memory } else { ByteSize(0) };
         let asked = ByteSize(requirement.memory.0.saturating_add(self.memory_of_gpus(requirement)));
         (cpu_milli.max(requirement.cpu_milli), memory.max(asked))
     }
@@ -230,6 +268,9 @@ impl Capacity {
             lacks.push(UnmetRequirement::Python);
         }
         lacks.extend(self.lacks_as_temporary(requirement));
+        if !self.has_protocol(requirement.protocol) {
+            lacks.push(UnmetRequirement::Label(protocol::label(requirement.protocol)));
+        }
         let has_own_rule =
             |key: &str| crate::model::gpus::is_gpu_key(key) || key == crate::model::temporary_labels::TIME_LABEL;
         for (key, value) in requirement.labels.iter().filter(|(key, _)| !has_own_rule(key)) {
@@ -261,7 +302,12 @@ impl Capacity {
         let memory = used.memory.0.saturating_add(requirement.memory.0) <= self.memory.0;
         let is_simple = || {
             let nowhere_special = requirement.labels.is_empty() && requirement.data.is_empty() && !self.is_temporary();
-            requirement.gpus == 0 && requirement.python.is_empty() && nowhere_special
+            let takes_all = requirement.flags.takes_all_cpus || requirement.flags.takes_all_memory;
+            requirement.gpus == 0
+                && requirement.python.is_empty()
+                && nowhere_special
+                && !takes_all
+                && self.has_protocol(requirement.protocol)
         };
         cpu && memory && self.may_fit(requirement, used) && (is_simple() || self.lacks(requirement, used).is_empty())
     }
@@ -365,16 +411,11 @@ mod tests {
 
     #[test]
     fn a_job_for_a_whole_node_runs_alone() {
-        let node = Capacity {
-            cpu_milli: 8_000,
-            memory: ByteSize(64),
-            labels: Feature::labels().collect(),
-            ..Capacity::default()
-        };
+        let node = Capacity { cpu_milli: 8_000, memory: ByteSize(64), ..Capacity::default() };
         let (small, idle) = (Requirement { memory: ByteSize(1), ..Requirement::default() }, Reservation::default());
-        for feature in [Feature::AllCpus, Feature::AllMemory] {
-            let mut whole = Requirement::default();
-            feature.require(&mut whole, true);
+        let none = JobFlags::default();
+        for flags in [JobFlags { takes_all_cpus: true, ..none }, JobFlags { takes_all_memory: true, ..none }] {
+            let whole = Requirement { flags, ..Requirement::default() };
             for (first, second) in [(&whole, &small), (&small, &whole), (&whole, &whole)] {
                 let used = node.reserve(first, &idle).unwrap();
                 assert!(!node.fits(second, &used) && node.lacks(second, &used)[0].is_passing());

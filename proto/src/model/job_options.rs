@@ -1,8 +1,8 @@
 //! The options of a job that came after the stored layout of [`GroupSpec`] was fixed, and how they are stored.
 //!
 //! In memory they are typed fields. In the stored form, each is a JSON text in the map of variables, under a key that
-//! begins with `=`, which no variable can have. Older nodes therefore store, show and coordinate such a job, and their
-//! snapshots have the same bytes. They do not run it, because it requires a [`Feature`].
+//! begins with `=`, which no variable can have. The release before therefore stores and shows such a job, and its
+//! snapshots have the same bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,10 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::model::codec::{from_text, to_text};
-use crate::model::feature::{Feature, SHARING_LABEL};
 use crate::model::id::{GroupId, JobId, NodeId};
 use crate::model::input::{Plan, StepInput};
 use crate::model::job::{Checkpoint, GroupSpec};
+use crate::model::labels::SHARING_LABEL;
 use crate::model::round::{ComputeEngine, NodeCount};
 use crate::model::shell_ref::ShellRef;
 
@@ -39,7 +39,7 @@ pub struct Resume {
 }
 
 macro_rules! options {
-    ($($(#[$doc:meta])* $name:ident: $type:ty $(=> $feature:ident)?,)*) => {
+    ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
         /// Change them with [`GroupSpec::edit_options`]. The name of a field is its stored key, and never changes.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct JobOptions {
@@ -58,63 +58,59 @@ macro_rules! options {
                 $(texts.extend(self.$name.as_ref().map(|value| (stringify!($name).to_owned(), to_text(value))));)*
                 texts
             }
-
-            fn features(&self) -> Vec<(Feature, bool)> {
-                vec![$($((Feature::$feature, self.$name.is_some()),)?)*]
-            }
         }
     };
 }
 
 options! {
     /// The checkpoint directory, relative to the directory of the job. `None`: a directory outside of it.
-    checkpoint: String => SaveOptions,
+    checkpoint: String,
     /// If `checkpoint` is `.`: the paths in it that are saved. Those of directories end with `/`.
-    checkpoint_paths: Vec<String> => CheckpointPaths,
+    checkpoint_paths: Vec<String>,
     /// Time between SIGTERM and SIGKILL, in seconds.
-    grace_s: u64 => SaveOptions,
-    warning: TimeoutWarning => SaveOptions,
-    resume: Resume => SaveOptions,
+    grace_s: u64,
+    warning: TimeoutWarning,
+    resume: Resume,
     /// Maximum number of jobs of the array that run at a time. Read it with [`crate::history::record::GroupRecord::array_limit`].
-    array_limit: u32 => JobEdits,
+    array_limit: u32,
     /// The extras of the project that its environment gets.
-    extras: BTreeSet<String> => BuildOptions,
+    extras: BTreeSet<String>,
     /// Variables for the installation of its packages.
-    build_env: BTreeMap<String, String> => BuildOptions,
-    nodes: NodeCount => SeveralNodes,
+    build_env: BTreeMap<String, String>,
+    nodes: NodeCount,
     /// Number of processes that are started on each node.
-    processes: u32 => SeveralNodes,
-    engine: ComputeEngine => SeveralNodes,
+    processes: u32,
+    engine: ComputeEngine,
     /// Time after which a round in which nothing happens has failed, in seconds. 0: never.
-    hang_s: u64 => SeveralNodes,
+    hang_s: u64,
     /// The ranks must have one directory. It is never false. See [`crate::model::sharing::wants_sharing`].
-    shared_directory: bool => SharedDirectory,
+    shared_directory: bool,
     /// Only an offer has it. Read it with [`GroupSpec::round`].
-    round: Vec<NodeId> => SeveralNodes,
+    round: Vec<NodeId>,
     /// The jobs whose outputs the user has asked for with `--input`.
-    job_inputs: Vec<(JobId, StepInput)> => EarlierJobs,
+    job_inputs: Vec<(JobId, StepInput)>,
     /// The plan of a step that is a sweep, or that reads one. Other steps have it in their role.
-    step: Plan => EarlierJobs,
+    step: Plan,
     /// Earlier groups, the newest first. Each job continues from the checkpoint that its index has there.
-    continues: Vec<GroupId> => EarlierJobs,
+    continues: Vec<GroupId>,
     /// Equal jobs may reuse its results. If it is true, the job also reuses theirs.
-    cache: bool => Reuse,
+    cache: bool,
     /// The other users whose results it takes, as the node that accepted it is set up. `None`: all.
-    cache_trust: BTreeSet<String> => Reuse,
+    cache_trust: BTreeSet<String>,
     /// The patterns that have chosen the files of its bundle.
-    files: BTreeSet<String> => Reuse,
+    files: BTreeSet<String>,
     /// Patterns of files that are read as CSV logs, whatever their names and columns are.
-    metrics: BTreeSet<String> => NamedLogs,
+    metrics: BTreeSet<String>,
     /// Time for which an attempt on an unreachable node is awaited, in seconds. See `rules::cluster::patience::OutageWaits::wait`.
-    lost_after_s: u64 => Outages,
+    lost_after_s: u64,
     /// The directory of the bundle in which the command starts.
-    chdir: String => StartOptions,
+    chdir: String,
     /// The arguments that the command also gets in an attempt that continues from a checkpoint.
-    resume_args: Vec<String> => StartOptions,
+    resume_args: Vec<String>,
     /// The paths that are absent when the job starts, and that it must leave.
-    writes: BTreeSet<String> => DeclaredPaths,
+    writes: BTreeSet<String>,
     /// Steps that may be skipped, but must not have failed.
-    optional_steps: Vec<JobId> => OptionalSteps,
+    optional_steps: Vec<JobId>,
     /// The variables of its user's shell. There is one, until a change adds the present shell for the node to merge.
     shell: Vec<ShellRef>,
 }
@@ -134,6 +130,12 @@ fn take<T: Serialize + DeserializeOwned>(texts: &mut BTreeMap<String, String>, n
 }
 
 impl JobOptions {
+    /// Whether the job reads or continues earlier jobs.
+    #[must_use]
+    pub fn names_earlier_jobs(&self) -> bool {
+        self.job_inputs.is_some() || self.step.is_some() || self.continues.is_some()
+    }
+
     /// Time between SIGTERM and SIGKILL.
     #[must_use]
     pub fn grace(&self) -> Duration {
@@ -151,17 +153,19 @@ impl GroupSpec {
         self.options.shell.as_ref()?.first()
     }
 
-    /// Changes the options, and the features that the job requires because of them.
+    /// Changes the options, and what the job requires because of them.
     pub fn edit_options(&mut self, edit: impl FnOnce(&mut JobOptions)) {
         edit(&mut self.options);
         self.options = std::mem::take(&mut *self.options).into();
         let sharing = self.options.shared_directory.and(self.options.nodes).filter(|nodes| nodes.max > 1);
         self.requirement.labels.remove(SHARING_LABEL);
         self.requirement.labels.extend(sharing.map(|_| (SHARING_LABEL.to_owned(), String::new())));
-        let features = self.options.features();
-        for &(feature, _) in &features {
-            feature.require(&mut self.requirement, features.contains(&(feature, true)));
-        }
+        let options = &self.options;
+        self.requirement.flags.has_ranks = options.nodes.is_some()
+            || options.processes.is_some()
+            || options.engine.is_some()
+            || options.hang_s.is_some()
+            || options.round.is_some();
     }
 }
 
@@ -174,12 +178,12 @@ mod tests {
     use crate::test_support::spec;
 
     #[test]
-    fn options_are_no_variables_and_require_their_feature() {
+    fn options_are_no_variables() {
         let mut given = spec(1);
         given.edit_options(|options| options.grace_s = Some(300));
         let read: GroupSpec = decode_body(&encode_body(&given)).unwrap();
         assert_eq!((&read, read.options.grace().as_secs()), (&given, 300));
-        assert!(read.env.is_empty() && read.requirement.labels.len() == 1);
+        assert!(read.env.is_empty());
         given.edit_options(|options| options.grace_s = None);
         assert_eq!(encode_body(&given), encode_body(&spec(1)));
     }

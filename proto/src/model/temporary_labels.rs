@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::model::capacity::{Capacity, Requirement, UnmetRequirement};
-use crate::model::feature::Feature;
 
 const PREFIX: &str = "fnode.temporary/";
 /// Of a node: it is temporary. As an unmet requirement: the job does not allow such nodes.
@@ -42,7 +41,6 @@ impl Requirement {
     /// Lets the job run on temporary nodes that have `time` left. `None`: on all of them.
     pub fn allow_outside(&mut self, time: Option<Duration>) {
         self.labels.insert(TIME_LABEL.to_owned(), time.map(|time| time.as_secs().to_string()).unwrap_or_default());
-        Feature::Temporary.require(self, true);
     }
 
     pub fn require_pool(&mut self, name: &str) {
@@ -103,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_temporary_node_takes_only_jobs_that_allow_it_and_end_in_time() {
-        let lab = Capacity { cpu_milli: 1_000, labels: Feature::labels().collect(), ..Capacity::default() };
+        let lab = Capacity { cpu_milli: 1_000, ..Capacity::default() };
         let mut rented = lab.clone();
         rented.make_temporary(Some("hpc"), None);
         rented.set_time_left(Duration::from_secs(600));

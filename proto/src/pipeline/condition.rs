@@ -68,12 +68,6 @@ impl Condition {
         })
     }
 
-    /// Whether it needs [`crate::model::feature::Feature::Statistics`].
-    #[must_use]
-    pub fn names_statistic(&self) -> bool {
-        matches!(self, Self::Metric { metric, .. } if Statistic::split(metric).0.is_some())
-    }
-
     /// The step whose metric is compared.
     #[must_use]
     pub fn step(&self) -> Option<&str> {

@@ -57,8 +57,7 @@ pub fn collection(id: GroupId) -> Collection<String> {
     Collection::plain("pipelines").of(id)
 }
 
-/// The name of the document with the request of a step. Earlier releases must not find that of a sweep, because they
-/// would run it as one job.
+/// The name of the document with the request of a step.
 #[must_use]
 pub fn request_document(step: &str, is_sweep: bool) -> String {
     format!("{}/{step}", if is_sweep { "sweep" } else { "request" })
@@ -79,7 +78,7 @@ impl Round {
         rounds
     }
 
-    /// The names and the texts of its documents. A large round has several, which earlier releases cannot read.
+    /// The names and the texts of its documents. A large round has several.
     #[must_use]
     pub fn documents(&self) -> Vec<(String, String)> {
         let (mut text, mut parts) = (to_text(self), Vec::new());
@@ -151,12 +150,6 @@ impl Round {
             condition: measured.map(|job| (job, step.condition.clone())),
             follows_all: follows_all(step.when),
         };
-        if Condition::parse(&step.condition).is_ok_and(|it| it.names_statistic()) {
-            crate::model::feature::Feature::Statistics.require(&mut spec.requirement, true);
-        }
-        if step.inputs.iter().any(|input| input.is_in_place() || input.has_all_trials()) {
-            crate::model::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
-        }
         let reads_sweep = plan.jobs().any(|job| self.steps.iter().any(|it| it.is_sweep && it.job == Some(job)));
         if !step.is_sweep {
             let plan = (!reads_sweep && plan.jobs().next().is_some()).then(|| JsonText::new(&plan));

@@ -40,13 +40,12 @@ fn jobs_of(round: &Round, steps: &[&str]) -> BTreeMap<String, GroupId> {
 }
 
 #[test]
-fn only_a_sweep_and_its_readers_are_kept_from_earlier_releases() {
+fn a_sweep_and_its_readers_have_their_inputs_like_other_steps() {
     let tune = Step { is_sweep: true, ..reading(&["a"], step("tune", &[])) };
     let steps = vec![step("a", &[]), tune, reading(&["tune"], step("b", &[])), reading(&["a"], step("c", &["tune"]))];
     let round = round(steps, &Round::default(), &[]);
-    for (name, input, is_new) in [("tune", "a", true), ("b", "tune", true), ("c", "a", false)] {
+    for (name, input) in [("tune", "a"), ("b", "tune"), ("c", "a")] {
         let spec = spec_of(&round, name);
-        assert_eq!(crate::model::feature::Feature::EarlierJobs.is_required(&spec.requirement), is_new, "{name}");
         assert_eq!(job_inputs(&spec), [(JobId::only(round.job_of(input).unwrap()), StepInput::parse(input).unwrap())]);
     }
 }

@@ -10,8 +10,8 @@ use crate::history::event::Event;
 use crate::history::record::JobRecord;
 use crate::model::blob::FileKind;
 use crate::model::codec::encode_body;
-use crate::model::feature::user_labels;
 use crate::model::fields::{REUSE_KEY, TaggedFields};
+use crate::model::labels::user_labels;
 use crate::sweep::Definition;
 use crate::{ContentId, GroupSpec, JobId, JobRole, ManifestFile, Member};
 

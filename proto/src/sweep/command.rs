@@ -1,8 +1,7 @@
 //! Puts the parameters of a trial into its command. The placeholders are those of W&B, and `${NAME}` for one parameter.
 //!
-//! Release 0.2.0 wrote lists as JSON, and quoted no value for Hydra or a shell. A sweep for which that makes a
-//! difference requires [`crate::model::feature::Feature::ExactValues`]. All other sweeps, including the stored ones, get the
-//! same commands on the nodes of every release.
+//! Values are written exactly: as Python reads them, and quoted for Hydra or a shell. A sweep that 0.2.0 has stored lacks
+//! the flag `has_exact_values`, and keeps its commands, which have lists as JSON and no quotes.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +9,7 @@ use serde_json::Value;
 
 use super::expression::look_up;
 use super::spelling;
-use crate::model::sweep::definition::Definition;
-use crate::model::sweep::space::{Distribution, Parameter, Params, Space};
+use crate::model::sweep::space::{Parameter, Params, Space};
 use crate::text::shell::Inserter;
 
 /// The file in the directory of a job that contains its parameters.
@@ -42,27 +40,6 @@ pub fn fill(command: &[String], space: &Space, params: &Params, is_exact: bool) 
         }
     }
     filled
-}
-
-/// Whether a trial of this sweep might get another command or parameters file from release 0.2.0.
-#[must_use]
-pub fn needs_exact_values(command: &[String], definition: &Definition) -> bool {
-    let has_macros = command.iter().any(|word| word.contains("${"));
-    let differs = |value: &Value| match value {
-        Value::Bool(_) => false,
-        Value::Number(number) => has_macros && number.is_f64() && number.as_f64() < Some(0.0),
-        Value::String(text) => has_macros && !spelling::is_word(text),
-        _ => has_macros || spelling::json(&Value::from(vec![value.clone()])) != format!("[{value}]"),
-    };
-    let may_differ = |parameter: &Parameter| match parameter.distribution {
-        Distribution::Choice { ref values, .. } => values.iter().any(differs),
-        Distribution::Uniform { min, .. } => has_macros && min < 0.0,
-        Distribution::Normal { log, .. } => has_macros && !log,
-        Distribution::Integer { .. } => false,
-    };
-    command.iter().any(|word| word.contains("${args_json") && placeholder(word).is_none())
-        || definition.space.parameters.iter().any(may_differ)
-        || definition.pinned.values().flat_map(Params::values).any(differs)
 }
 
 struct Filler<'a> {

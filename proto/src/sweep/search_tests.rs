@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::command::{fill, needs_exact_values};
+use super::command::fill;
 use super::expression::{Expression, ExpressionError};
 use super::importance::importance;
 use super::random::Random;
@@ -261,7 +261,7 @@ fn placeholders_are_filled() {
 }
 
 #[test]
-fn only_sweeps_whose_commands_would_differ_need_exact_values() {
+fn only_values_that_need_quotes_differ_from_those_of_stored_sweeps() {
     let words = |text: &str| text.split('|').map(str::to_owned).collect::<Vec<_>>();
     let command = words("python|${args}|${args_no_equals}|${args_append_hydra}|${args_json}|sh|-c|a ${x} \"${args}\"");
     for (value, is_needed) in [
@@ -277,10 +277,8 @@ fn only_sweeps_whose_commands_would_differ_need_exact_values() {
         (json!({"f": "inf"}), true),
     ] {
         let values = params(json!({ "x": value }));
-        let definition = Definition { pinned: [(0, values.clone())].into(), ..Definition::default() };
-        let [released, exact] = [false, true].map(|is_exact| fill(&command, &definition.space, &values, is_exact));
-        assert_eq!((needs_exact_values(&command, &definition), released != exact), (is_needed, is_needed), "{value}");
-        assert_eq!(needs_exact_values(&words("python"), &definition), value.is_object(), "{value}");
+        let [stored, exact] = [false, true].map(|is_exact| fill(&command, &Space::default(), &values, is_exact));
+        assert_eq!(stored != exact, is_needed, "{value}");
     }
 }
 
@@ -396,17 +394,6 @@ fn each_placeholder_is_spelled_for_the_program_that_gets_it() {
         let words: Vec<_> = command.split('|').map(str::to_owned).collect();
         let space = definition(TPE, [("off", integer(1, 2))]).space;
         assert_eq!(fill(&words, &space, &params(json!({"x": value})), true).join("|"), expected);
-    }
-}
-
-#[test]
-fn a_range_needs_exact_values_only_if_a_negative_fraction_can_reach_the_command() {
-    let normal = |log| Distribution::Normal { mean: 0.0, deviation: 1.0, log, step: None };
-    for (range, expected) in
-        [(uniform(-1.0, 1.0), true), (uniform(0.0, 1.0), false), (normal(false), true), (normal(true), false)]
-    {
-        let definition = definition(TPE, [("x", range)]);
-        assert_eq!(["${x}", "run"].map(|word| needs_exact_values(&[word.to_owned()], &definition)), [expected, false]);
     }
 }
 

@@ -6,7 +6,6 @@ use std::cmp::Reverse;
 use super::command;
 use crate::history::record::{AttemptRecord, JobRecord};
 use crate::history::sweep_record::TrialRecord;
-use crate::model::feature::Feature;
 use crate::model::id::{GroupId, NodeId};
 use crate::model::job::{BundleRef, GroupSpec, JobState};
 use crate::model::role::{JobRole, JsonText, TrialRole};
@@ -118,7 +117,7 @@ impl Definition {
     pub fn specialize(&self, group: GroupId, trial: u32, spec: &mut GroupSpec) {
         let plan = TrialPlan::of(spec);
         let params = self.params(trial, plan.as_ref());
-        let is_exact = Feature::ExactValues.is_required(&spec.requirement);
+        let is_exact = spec.requirement.flags.has_exact_values;
         spec.command = command::fill(&spec.command, &self.space, &params, is_exact);
         spec.params_json = self.space.nest(&params).to_string();
         let seed =

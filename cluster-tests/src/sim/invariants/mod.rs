@@ -8,7 +8,7 @@ mod i10_sweeps;
 pub(crate) mod i11_services;
 pub(crate) mod i12_versions;
 pub(crate) mod i13_schedules;
-pub(crate) mod i14_features;
+pub(crate) mod i14_protocol;
 pub(crate) mod i15_holds;
 pub(crate) mod i16_preemption;
 mod i17_rounds;

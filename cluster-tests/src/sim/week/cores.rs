@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use proto::history::event::Event;
 use proto::model::capacity::Gpu;
-use proto::model::feature::Feature;
 use proto::model::job::IndexRanges;
 use proto::model::round::NodeCount;
 use proto::people::{BookedFor, Booking, Key, PEOPLE};
@@ -43,7 +42,7 @@ fn spec(group: &WeekGroup) -> GroupSpec {
     let mut spec = GroupSpec::new(format!("user{}", group.user), project, command);
     spec.requirement.gpus = group.gpus;
     spec.requirement.cpu_milli = group.cpus * 1_000;
-    Feature::Preemption.require(&mut spec.requirement, group.is_preemptible);
+    spec.requirement.flags.is_preemptible = group.is_preemptible;
     spec.timeout_s = group.timeout;
     spec.priority = group.priority;
     if group.jobs > 1 {

@@ -135,9 +135,6 @@ pub struct NodeStatus {
     /// Its current or next booking. Absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booking: Option<super::job::queue::QueueBooking>,
-    /// Whether its release is too old for the one plan of the queue. Until its upgrade, the order of jobs is less strict.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_outside_plan: bool,
     /// Version of the software.
     pub version: String,
     /// Addresses of the node, as multiaddresses.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use proto::ByteSize;
-use proto::model::feature::{CONDA_LABEL, Feature, SHARING_LABEL};
+use proto::model::labels::{CONDA_LABEL, SHARING_LABEL};
 use rules::spreading::snapshotting::SnapshotRules;
 
 use crate::archive::Places;
@@ -94,10 +94,8 @@ impl Config {
             self.shared_directory.is_some() || (exec::share::check_tools().is_ok() && exec::runner::can_hide_files());
         let tools = [exec::environment::find_conda().map(|_| CONDA_LABEL), can_share.then_some(SHARING_LABEL)];
         let tools = tools.into_iter().flatten().map(|label| (label.to_owned(), String::new()));
-        let labels = self.labels.clone().into_iter().chain(Feature::labels()).chain(tools);
-        let mut all = labels.chain(self.temporary.iter().flat_map(|temporary| temporary.labels())).collect();
-        proto::model::protocol::add_label(&mut all);
-        all
+        let labels = self.labels.clone().into_iter().chain(proto::model::protocol::node_labels()).chain(tools);
+        labels.chain(self.temporary.iter().flat_map(|temporary| temporary.labels())).collect()
     }
 
     /// A configuration for a separate node in `home`. It listens on any free loopback port, does not use mDNS, and

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use proto::history::record::GroupRecord;
 use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL};
 use proto::model::capacity::{Requirement, UnmetRequirement};
-use proto::model::feature::Feature;
 use proto::people::Holder;
 use proto::{ByteSize, JobId, NodeId};
 use rules::cluster::problem::{Cause, Problem};
@@ -458,10 +457,10 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
 /// A sentence for an unmet requirement. `required` are the requirements of the job.
 pub(crate) fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
     match unmet {
-        UnmetRequirement::CpuBusy { free } if Feature::AllCpus.is_required(required) => {
+        UnmetRequirement::CpuBusy { free } if required.flags.takes_all_cpus => {
             format!("{} CPUs free, all required", cpus(*free))
         }
-        UnmetRequirement::MemoryBusy { free } if Feature::AllMemory.is_required(required) => {
+        UnmetRequirement::MemoryBusy { free } if required.flags.takes_all_memory => {
             format!("{free} memory free, all required")
         }
         UnmetRequirement::CpuBusy { free } => {
@@ -486,17 +485,14 @@ pub(crate) fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> St
             let engine = required.labels.get(key).filter(|value| !value.is_empty());
             format!("has no container engine that works ({})", engine.map_or("Podman or Docker", String::as_str))
         }
-        UnmetRequirement::Label(key) if key == proto::model::protocol::PROTOCOL_LABEL => {
+        UnmetRequirement::Label(key) if proto::model::protocol::number_in(key).is_some() => {
             format!("{NEEDS_UPGRADE} for work from upgraded nodes")
         }
-        UnmetRequirement::Label(key) if let Some(purpose) = Feature::purpose_of(key) => {
-            format!("{NEEDS_UPGRADE} for {purpose}")
-        }
-        UnmetRequirement::Label(key) if key == proto::model::feature::SHARING_LABEL => {
+        UnmetRequirement::Label(key) if key == proto::model::labels::SHARING_LABEL => {
             "cannot share a directory without sshfs, sftp-server, /dev/fuse and namespaces (see fnode doctor there)"
                 .to_owned()
         }
-        UnmetRequirement::Label(key) if key == proto::model::feature::CONDA_LABEL => {
+        UnmetRequirement::Label(key) if key == proto::model::labels::CONDA_LABEL => {
             "has neither micromamba nor conda for the environment file (install one, and restart the node)".to_owned()
         }
         UnmetRequirement::Label(key) if key == proto::model::temporary_labels::OUTSIDE_LABEL => {

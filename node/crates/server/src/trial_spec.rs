@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use daemon::{NodeError, NodeHandle};
 use proto::history::record::{GroupRecord, JobRecord};
-use proto::model::feature::Feature;
 use proto::model::job::IndexRanges;
 use proto::sweep::{Definition, trial};
 use proto::{GroupSpec, JobId, Member};
@@ -47,6 +46,6 @@ pub(crate) fn spec_to_repeat(
 /// The command that a trial of the sweep `spec` has with these parameters. `None` if `spec` is not a sweep.
 pub(crate) fn command_of_trial(spec: &GroupSpec, params: &Value) -> Option<Vec<String>> {
     let space = Definition::of(spec)?.space;
-    let is_exact = Feature::ExactValues.is_required(&spec.requirement);
+    let is_exact = spec.requirement.flags.has_exact_values;
     Some(proto::sweep::command::fill(&spec.command, &space, &space.flatten(params), is_exact))
 }

@@ -14,7 +14,6 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use daemon::NodeHandle;
-use proto::model::feature::Feature;
 use proto::{GroupSpec, JobRole};
 use rules::service::routing::ServiceChange;
 use rules::service::{Revision, main_revision};
@@ -87,7 +86,6 @@ async fn retrain(
     };
     let (_, mut spec) = checked_spec(node, caller, &update, &view, &names).await?;
     (spec.user, spec.origin.only_project) = (user, origin.only_project);
-    Feature::Retraining.require(&mut spec.requirement, true);
     accept(node, None, spec, &view, &names).await.map(|_| job)
 }
 

@@ -1,9 +1,8 @@
-//! What the replicas of adapters and GGUF files need beside their model.
+//! What the replica of an adapter needs beside its model.
 
 use api::replica::{ADAPTER_CONFIG, PRETRAINED_WEIGHTS};
 use api::version::{AssetKind, InputRequest};
 use daemon::NodeHandle;
-use proto::model::feature::Feature;
 use proto::version::inputs;
 use proto::{GroupSpec, JobId};
 
@@ -12,7 +11,7 @@ use server::auth::rights;
 use server::error::ApiError;
 use server::versions::{ResolvedInput, add_inputs, lasting_reference, resolve_input};
 
-/// Keeps these formats from older nodes. A single adapter gets the models of its training, among which is its base.
+/// A single adapter gets the models of its training, among which is its base.
 pub(crate) async fn complete(
     node: &NodeHandle,
     models: &[ResolvedInput],
@@ -21,13 +20,11 @@ pub(crate) async fn complete(
     let Some(first) = models.first() else { return Ok(()) };
     let files = node.replication().fetch_manifest(first.input.manifest).await?;
     let names: Vec<&str> = files.files.iter().filter_map(|file| file.path.rsplit('/').next()).collect();
-    let is_adapter = names.contains(&ADAPTER_CONFIG);
-    if !needs_engine(&names) {
+    if models.len() > 1 || !is_adapter(&names) {
         return Ok(());
     }
-    Feature::Engines.require(&mut spec.requirement, true);
     let maker = first.version.job.parse::<JobId>().ok().and_then(|job| node.group(job.group).ok()??.submitted);
-    let maker = maker.filter(|it| is_adapter && models.len() == 1 && rights::visible().allows(&it.spec.project));
+    let maker = maker.filter(|it| rights::visible().allows(&it.spec.project));
     for input in maker.map(|it| inputs(&it.spec)).unwrap_or_default() {
         if input.kind != proto::version::AssetKind::Model || inputs(spec).iter().any(|own| own.path == input.path) {
             continue;
@@ -44,21 +41,8 @@ pub(crate) async fn complete(
     Ok(())
 }
 
-/// Whether older nodes cannot serve a model whose files have these names.
-fn needs_engine(names: &[&str]) -> bool {
-    names.iter().any(|name| *name == ADAPTER_CONFIG || name.rsplit('.').next() == Some("gguf"))
+/// Whether the files with these names are served as an adapter.
+fn is_adapter(names: &[&str]) -> bool {
+    names.contains(&ADAPTER_CONFIG)
         && !names.iter().any(|name| ["MLmodel", PACKAGE_MANIFEST].contains(name) || PRETRAINED_WEIGHTS.contains(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_package_runs_on_older_nodes_whatever_files_it_has() {
-        for name in ["q4.gguf", ADAPTER_CONFIG] {
-            assert!(needs_engine(&[name, "README.md"]));
-            assert!(!needs_engine(&[name, PACKAGE_MANIFEST]) && !needs_engine(&[name, "MLmodel"]));
-        }
-    }
 }

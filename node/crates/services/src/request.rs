@@ -133,7 +133,7 @@ pub(crate) fn inherit(
     })
 }
 
-/// Moves the fields for OpenAI's protocol out of a request, because earlier releases could not read it with them.
+/// Moves the fields for OpenAI's protocol out of a request. They are stored in the configuration of the replica.
 pub(crate) fn take_openai(
     request: &mut RevisionRequest,
     old: OpenAiConfig,

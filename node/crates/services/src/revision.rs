@@ -6,7 +6,6 @@ use api::service::RevisionRequest;
 use api::submit::SubmitRequest;
 use api::version::InputRequest;
 use daemon::{NodeHandle, unix_ms};
-use proto::model::feature::Feature;
 use proto::model::job::{EnvironmentRule, EnvironmentSpec};
 use proto::scope::SHELF;
 use proto::version::series::{Series, bare_name, lasting_name};
@@ -86,12 +85,8 @@ impl RevisionDraft {
         server::submission::fit_to_environment(node, &mut spec).await?;
         add_inputs(node, &mut spec, &models).await?;
         if matches!(kind, ReplicaKind::Models(_)) {
-            written = written::of_versions(node, &models, &mut spec).await?;
+            written = written::of_versions(node, &models).await?;
             crate::language::complete(node, &models, &mut spec).await?;
-        }
-        // An older replica would ignore these.
-        if !openai.model.is_empty() || !openai.key_variable.is_empty() {
-            Feature::Engines.require(&mut spec.requirement, true);
         }
         crate::origin::record(node, caller, before, &mut spec)?;
         if let Some(first) = models.first().filter(|_| made_by.is_none()) {
@@ -233,7 +228,7 @@ async fn take_job(
         check_readable(node, id.group)?;
         rights::private::require_files_of(node, &before.spec, &spec.user).await?;
         take_environment(&before.spec, spec);
-        *written = written::kept(&before.spec, spec);
+        *written = written::kept(&before.spec);
         return Ok((id, before.spec.project.clone()));
     }
     let id = match job_id(node, text).await {
@@ -255,7 +250,7 @@ async fn take_job(
     let stored = StoredFiles::of(node, id, &group, Some(record)).await?;
     let (list, private) = stored.list_to_run(node, &spec.user).await?;
     let files;
-    (files, *written) = written::of_job(id, &list, spec);
+    (files, *written) = written::of_job(id, &list);
     stored.fetch(node, &Vec::from_iter(files.contents()), |_| {}).await?;
     take_environment(&job, spec);
     // The job may have changed the file from which its environment was built.

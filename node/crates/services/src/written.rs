@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use daemon::NodeHandle;
-use proto::model::feature::Feature;
 use proto::results::{FileList, FileRole, content};
 use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile};
 
@@ -41,7 +40,7 @@ fn models(list: &FileList) -> Vec<ManifestFile> {
 }
 
 /// The files that a service of a job gets, and the paths of its own models. Artifacts count if it wrote no other model.
-pub(crate) fn of_job(id: JobId, list: &FileList, spec: &mut GroupSpec) -> (Manifest, Vec<String>) {
+pub(crate) fn of_job(id: JobId, list: &FileList) -> (Manifest, Vec<String>) {
     let directory = list.directory();
     if file_in(&directory, PACKAGE_MANIFEST).is_some() {
         return (directory, Vec::new());
@@ -49,7 +48,7 @@ pub(crate) fn of_job(id: JobId, list: &FileList, spec: &mut GroupSpec) -> (Manif
     let own = models(list);
     let needs_artifacts = !own.is_empty() && own.iter().all(|file| list.role(&file.path) == FileRole::Artifact);
     let files = if needs_artifacts { list.all() } else { directory };
-    let written = own_models(&files, |file| own.contains(file), spec);
+    let written = own_models(&files, |file| own.contains(file));
     if written.is_empty()
         && let Some(file) = files.files.iter().find(|file| is_model(&file.path))
     {
@@ -62,19 +61,15 @@ pub(crate) fn of_job(id: JobId, list: &FileList, spec: &mut GroupSpec) -> (Manif
 }
 
 /// The paths of the models that the jobs of these versions wrote, in versions with several models.
-pub(crate) async fn of_versions(
-    node: &NodeHandle,
-    models: &[ResolvedInput],
-    spec: &mut GroupSpec,
-) -> Result<Vec<String>, ApiError> {
+pub(crate) async fn of_versions(node: &NodeHandle, models: &[ResolvedInput]) -> Result<Vec<String>, ApiError> {
     let mut written = Vec::new();
     for model in models {
-        written.extend(of_version(node, model, spec).await?);
+        written.extend(of_version(node, model).await?);
     }
     Ok(written)
 }
 
-async fn of_version(node: &NodeHandle, model: &ResolvedInput, spec: &mut GroupSpec) -> Result<Vec<String>, ApiError> {
+async fn of_version(node: &NodeHandle, model: &ResolvedInput) -> Result<Vec<String>, ApiError> {
     let Ok(id) = model.version.job.parse::<JobId>() else { return Ok(Vec::new()) };
     let files = node.replication().fetch_manifest(model.input.manifest).await?;
     if files.files.iter().filter(|file| is_model(&file.path)).count() < 2 {
@@ -88,27 +83,20 @@ async fn of_version(node: &NodeHandle, model: &ResolvedInput, spec: &mut GroupSp
     let list =
         read.await.inspect_err(|error| tracing::debug!(job = %id, ?error, "cannot list the files of a model's job"));
     let own: BTreeSet<ContentId> = models(&list.unwrap_or_default()).iter().filter_map(content).collect();
-    let written = own_models(&files, |file| content(file).is_some_and(|it| own.contains(&it)), spec);
+    let written = own_models(&files, |file| content(file).is_some_and(|it| own.contains(&it)));
     Ok(written.into_iter().map(|path| format!("{}/{path}", model.input.path)).collect())
 }
 
-/// If there are others, an older replica might serve one of them, so `spec` then requires a newer one.
-fn own_models(files: &Manifest, is_own: impl Fn(&ManifestFile) -> bool, spec: &mut GroupSpec) -> Vec<String> {
-    let (own, others): (Vec<_>, Vec<_>) = files.files.iter().filter(|it| is_model(&it.path)).partition(|it| is_own(it));
-    if !own.is_empty() && !others.is_empty() {
-        Feature::WrittenModels.require(&mut spec.requirement, true);
-    }
-    let mut paths: Vec<String> = own.into_iter().map(|file| file.path.clone()).collect();
+fn own_models(files: &Manifest, is_own: impl Fn(&ManifestFile) -> bool) -> Vec<String> {
+    let own = files.files.iter().filter(|file| is_model(&file.path) && is_own(file));
+    let mut paths: Vec<String> = own.map(|file| file.path.clone()).collect();
     paths.sort_by_key(|path| path.matches('/').count());
     paths.truncate(PATHS_MAX);
     paths
 }
 
 /// The paths of an earlier revision with the same job.
-pub(crate) fn kept(before: &GroupSpec, spec: &mut GroupSpec) -> Vec<String> {
-    if Feature::WrittenModels.is_required(&before.requirement) {
-        Feature::WrittenModels.require(&mut spec.requirement, true);
-    }
+pub(crate) fn kept(before: &GroupSpec) -> Vec<String> {
     let proto::JobRole::Replica { config: Some(text), .. } = &before.role else { return Vec::new() };
     proto::version::from_text::<api::replica::ReplicaConfig>(text).unwrap_or_default().written
 }

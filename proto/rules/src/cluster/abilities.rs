@@ -1,44 +1,21 @@
-//! Which jobs a node can and may take, by its features, its GPUs and its owner.
+//! Which jobs a node can and may take, by its protocol, its GPUs and its owner.
 
 use proto::cluster::owner_facts::ACTIVE_FACT;
 use proto::injected_bug::{InjectedBug, is_injected};
 use proto::model::capacity::{Capacity, Requirement};
-use proto::model::feature::{Feature, LABEL_PREFIX};
 use proto::model::gpus::shares::FRACTION_LABEL;
 use proto::model::id::{GroupId, NodeId};
 use proto::model::job::GroupSpec;
-use proto::model::protocol;
 use proto::people::{BookedFor, Booking, REPLICA_LEAD};
 
-use crate::cluster::view::{NodeView, View};
-
-impl NodeView {
-    /// Whether the software of the node has this feature.
-    #[must_use]
-    pub fn has(&self, feature: Feature) -> bool {
-        self.capacity.labels.contains_key(feature.texts().0)
-    }
-
-    /// Whether its software is known to lack this feature.
-    pub(crate) fn lacks(&self, feature: Feature) -> bool {
-        self.advert.is_some() && !self.has(feature)
-    }
-
-    /// Number of features in its advert.
-    pub(crate) fn features(&self) -> usize {
-        self.capacity.labels.keys().filter(|key| key.starts_with(LABEL_PREFIX)).count()
-    }
-}
+use crate::cluster::view::View;
 
 impl View {
-    /// The label of a feature that `spec` needs, and that `node` is known to lack. The node must then neither run nor
-    /// coordinate the job.
-    pub(crate) fn missing_feature<'a>(&self, node: NodeId, spec: &'a GroupSpec) -> Option<&'a str> {
-        let seen = self.nodes.get(&node).filter(|_| !is_injected(InjectedBug::IgnoreFeatures))?;
-        let is_missing = |key: &&str| {
-            key.starts_with(LABEL_PREFIX) && seen.advert.is_some() && !seen.capacity.labels.contains_key(*key)
-        };
-        spec.requirement.labels.keys().map(String::as_str).find(is_missing)
+    /// Whether `node` is known to be of a release before that of `spec`. It must then neither run nor coordinate the job.
+    pub(crate) fn needs_upgrade(&self, node: NodeId, spec: &GroupSpec) -> bool {
+        let announced = self.nodes.get(&node).filter(|seen| seen.advert.is_some());
+        announced.is_some_and(|seen| !seen.capacity.has_protocol(spec.requirement.protocol))
+            && !is_injected(InjectedBug::IgnoreProtocol)
     }
 
     /// Whether a booking keeps a job of `spec` off `node`. Preemptible jobs use a booked node while its holder does not.
@@ -82,19 +59,12 @@ impl View {
         }
     }
 
-    /// Makes a new job require the protocol of this node, and the labels of its features.
-    pub(crate) fn require_features(&self, spec: &mut GroupSpec) {
-        let Some(own) = self.nodes.get(&self.me) else { return };
-        if own.capacity.labels.contains_key(protocol::PROTOCOL_LABEL) {
-            protocol::add_label(&mut spec.requirement.labels);
-        }
-        for feature in Feature::of_job(spec).filter(|&feature| own.has(feature)) {
-            feature.require(&mut spec.requirement, true);
-        }
+    /// Makes a new job require the protocol of this node.
+    pub(crate) fn require_protocol(&self, requirement: &mut Requirement) {
+        let own = self.nodes.get(&self.me).map_or(0, |own| own.capacity.protocol());
+        requirement.protocol = requirement.protocol.max(own);
     }
-}
 
-impl View {
     /// Fixes what a share counts: its part of the smallest card that it can get now. Without one, it counts as a card.
     pub(crate) fn weigh_gpu_share(&self, requirement: &mut Requirement) {
         let Some(share) = requirement.gpu_share() else { return };
@@ -118,38 +88,18 @@ pub(crate) fn is_foreign(owners: &str, user: &str, requirement: &Requirement) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::model::role::JobRole;
-
-    #[test]
-    fn a_step_requires_its_label() {
-        use crate::test_support::{ME, TWO, group, spec};
-        use proto::cluster::message::Advert;
-        let mut step = spec(1);
-        step.role = JobRole::Step { pipeline: group(1), name: "publish".to_owned(), plan: None };
-        let current = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
-        for (capacity, may_run) in [(Capacity::default(), false), (current.clone(), true)] {
-            let mut view = View::new(ME);
-            view.on_advert(ME, Advert { capacity: current.clone(), ..Advert::default() });
-            view.on_advert(TWO, Advert { capacity, ..Advert::default() });
-            view.require_features(&mut step);
-            assert!(Feature::Pipelines.is_required(&step.requirement));
-            assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run);
-        }
-    }
 
     #[test]
     fn new_work_goes_only_to_upgraded_nodes() {
         use crate::test_support::{ME, TWO, spec};
         use proto::cluster::message::Advert;
-        let earlier = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
-        let mut upgraded = earlier.clone();
-        protocol::add_label(&mut upgraded.labels);
+        let upgraded = Capacity { labels: proto::model::protocol::node_labels(), ..Capacity::default() };
         let (mut view, mut job) = (View::new(ME), spec(1));
         view.on_advert(ME, Advert { capacity: upgraded, ..Advert::default() });
-        view.on_advert(TWO, Advert { capacity: earlier, ..Advert::default() });
-        assert_eq!(view.missing_feature(TWO, &job), None);
-        view.require_features(&mut job);
-        assert_eq!([ME, TWO].map(|node| view.missing_feature(node, &job)), [None, Some(protocol::PROTOCOL_LABEL)]);
+        view.on_advert(TWO, Advert::default());
+        assert!(!view.needs_upgrade(TWO, &job));
+        view.require_protocol(&mut job.requirement);
+        assert_eq!([ME, TWO].map(|node| view.needs_upgrade(node, &job)), [false, true]);
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::cluster::group_kind::not_begun;
 use proto::history::record::GroupRecord;
 use proto::injected_bug::{InjectedBug, is_injected};
-use proto::model::feature::Feature;
 use proto::model::id::{GroupId, NodeId};
 
 use crate::cluster::duty::{Duty, Nodes};
@@ -46,13 +45,13 @@ impl ContestedGroups {
         self.0.keys().copied()
     }
 
-    pub(crate) fn of(&self, coordinator: NodeId) -> impl DoubleEndedIterator<Item = GroupId> {
+    pub(crate) fn of(&self, coordinator: NodeId) -> impl Iterator<Item = GroupId> {
         self.0.get(&coordinator).into_iter().flatten().copied()
     }
 }
 
 impl View {
-    /// The elected node. It also coordinates the groups under quotas, unless a node of 0.5.0 has that duty.
+    /// The elected node. It also coordinates the groups under quotas.
     #[must_use]
     pub fn planner(&self) -> Option<NodeId> {
         let nodes = Nodes { me: self.me, all: &self.nodes };
@@ -66,12 +65,6 @@ impl View {
     /// The contested groups of the other coordinators that will move to the elected node.
     pub(crate) fn contested_elsewhere(&self) -> impl Iterator<Item = (NodeId, &BTreeSet<GroupId>)> {
         let others = self.contested.0.iter().map(|(&node, groups)| (node, groups));
-        others.filter(|&(node, _)| node != self.me && !self.keeps_quotas_apart(node))
-    }
-
-    /// Whether `node` is of 0.5.0, and coordinates groups because of their quotas. It would take them back.
-    pub(crate) fn keeps_quotas_apart(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|seen| seen.lacks(Feature::Plan))
-            && self.contested.of(node).next().is_some_and(|group| self.quota_coordinator(group) == Some(node))
+        others.filter(|&(node, _)| node != self.me)
     }
 }

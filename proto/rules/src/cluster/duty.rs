@@ -1,10 +1,9 @@
 //! Which node is responsible for something that only one node may do at a time. Nodes with the same view choose the
-//! same one, without a message. Nodes of different releases must agree too, so a change of a choice needs a feature.
+//! same one, without a message. Nodes of two releases must agree too.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::model::feature::Feature;
 use proto::model::id::{GroupId, NodeId};
 use proto::model::ranking::rank_for;
 
@@ -21,7 +20,7 @@ pub struct Nodes<'a> {
 pub enum Duty<'a> {
     /// Takes over the jobs of a group.
     Group(&'a View, GroupId),
-    /// Takes over a group for the sake of its turn. Nodes with full disks come last.
+    /// Takes over a group under a quota. Nodes with full disks come last.
     Queue(&'a View, GroupId),
     /// Plans for the contested groups of all coordinators. Nodes with full disks come last.
     Plan,
@@ -53,11 +52,9 @@ impl Nodes<'_> {
     pub fn succession(&self, key: &[u8], duty: Duty<'_>) -> Vec<NodeId> {
         let is_up = |node| self.presence(node) == Presence::Up;
         let is_able = |&(&node, seen): &(&NodeId, &NodeView)| match duty {
-            Duty::Group(view, group) => view.can_coordinate(node, group),
-            Duty::Queue(view, group) => view.can_coordinate(node, group) && !seen.lacks(Feature::Reservations),
-            Duty::Plan => is_up(node) && !seen.is_temporary() && seen.has(Feature::Plan),
-            Duty::Service | Duty::Schedule => is_up(node) && !seen.is_temporary(),
-            Duty::Cleanup => is_up(node) && !seen.is_temporary() && !seen.lacks(Feature::Reservations),
+            Duty::Group(view, group) | Duty::Queue(view, group) => view.can_coordinate(node, group),
+            Duty::Plan => is_up(node) && !seen.is_temporary() && seen.advert.is_some(),
+            Duty::Service | Duty::Schedule | Duty::Cleanup => is_up(node) && !seen.is_temporary(),
             Duty::Counter | Duty::Tracker => node == self.me || seen.connected,
             Duty::Journal { .. } => is_up(node),
             Duty::Lease { silent } => node == self.me || (is_up(node) && !silent.contains(&node)),

@@ -3,10 +3,9 @@
 use proto::cluster::edits::JobResources;
 use proto::injected_bug::{InjectedBug, is_injected};
 use proto::model::capacity::Requirement;
-use proto::model::feature::Feature;
-use proto::model::id::{AttemptId, GroupId, JobId, NodeId};
+use proto::model::id::{AttemptId, GroupId, JobId};
 
-use crate::cluster::view::{NodeView, View};
+use crate::cluster::view::View;
 
 impl View {
     pub(crate) fn is_on_hold(&self, job: JobId) -> bool {
@@ -17,13 +16,6 @@ impl View {
     pub(crate) fn is_requeued(&self, attempt: AttemptId) -> bool {
         let live = self.groups.get(&attempt.job.group);
         live.is_some_and(|live| live.record.is_requeued(live.jobs.get(&attempt.job.member), attempt))
-    }
-
-    /// Whether `node`, as the coordinator of `group`, would follow all its edits.
-    pub(crate) fn knows_edits(&self, node: NodeId, group: GroupId) -> bool {
-        let is_older = |seen: &NodeView| seen.advert.is_some() && !seen.has(Feature::Levers);
-        !(self.groups.get(&group).is_some_and(|live| live.record.needs_levers())
-            && self.nodes.get(&node).is_some_and(is_older))
     }
 
     /// Whether an attempt of `group` with this requirement has resources that a user has replaced. An offer can be newer
@@ -73,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_job_leaves_a_coordinator_that_would_ignore_that() {
+    fn putting_a_job_first_changes_the_rules_of_its_queue() {
         let mut view = view(&[]);
         submitted(&mut view, group(7), array(3), 1, ME);
         let before = view.groups[&group(7)].record.queue_rules();
@@ -81,11 +73,7 @@ mod tests {
             edit(&mut view, JobId::only(group(7)), JobEdit::First(is_first), time);
             let record = &view.groups[&group(7)].record;
             assert_eq!((record.is_first(), record.queue_rules() != before), (is_first, is_first));
-            assert_eq!(view.can_coordinate(ME, group(7)), !is_first);
         }
-        edit(&mut view, JobId::only(group(7)), JobEdit::First(true), 3);
-        view.nodes.get_mut(&ME).unwrap().capacity.labels.extend(Feature::labels());
-        assert!(view.can_coordinate(ME, group(7)));
     }
 
     #[test]
@@ -137,9 +125,8 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_job_counts_with_its_new_resources_and_leaves_older_nodes() {
+    fn a_changed_job_counts_with_its_new_resources() {
         let mut view = changed(&[(10, 3)]);
-        assert!(!view.can_coordinate(ME, group(7)), "this node announces no features");
         let mut record = view.groups[&group(7)].record.clone();
         record.tally.running = 1;
         view.on_record(&RecordKey::Group(group(7)), Record::Group(record.clone()));

@@ -3,7 +3,6 @@
 
 use proto::cluster::message::Accepting;
 use proto::model::capacity::{Requirement, Reservation};
-use proto::model::feature::Feature;
 use proto::model::id::NodeId;
 use proto::model::size::ByteSize;
 
@@ -19,7 +18,7 @@ const MEMORY_PER_GPU: u64 = 16 << 30;
 impl NodeView {
     fn headroom(&self, used: &Reservation) -> Reservation {
         let capacity = &self.capacity;
-        if capacity.gpus.is_empty() || !self.has(Feature::Reservations) {
+        if capacity.gpus.is_empty() {
             return Reservation::default();
         }
         let taken = used.cards();
@@ -57,8 +56,8 @@ impl View {
                 && !self.failures.is_suspect_for(other, requirement)
         };
         // One other node is not enough for a job on several.
-        let can_run = seen.has_idle_room_for(requirement)
-            || (!Feature::SeveralNodes.is_required(requirement) && self.nodes.iter().any(has_room));
+        let can_run =
+            seen.has_idle_room_for(requirement) || (!requirement.flags.has_ranks && self.nodes.iter().any(has_room));
         if can_run && !requirement.is_preemptible() { seen.headroom(used) } else { Reservation::default() }
     }
 }
@@ -76,7 +75,6 @@ mod tests {
         let own = &mut view.nodes.get_mut(&ME).unwrap().capacity;
         own.cpu_milli = 16_000;
         own.gpus = ["a", "b"].map(|uuid| Gpu { uuid: uuid.to_owned(), ..Gpu::default() }).into();
-        own.labels.extend(Feature::labels());
         view
     }
 
@@ -102,12 +100,12 @@ mod tests {
     fn some_jobs_may_take_what_is_kept() {
         let one = spec(1_000).requirement;
         let named = Requirement { nodes: [ME.to_string()].into(), ..one.clone() };
-        let preemptible = changed(one.clone(), |it| Feature::Preemption.require(it, true));
+        let preemptible = changed(one.clone(), |it| it.flags.is_preemptible = true);
         for requirement in [named, preemptible, Requirement { gpus: 1, ..one }] {
             assert!(fits(&lab(4), &requirement, 15, &[]), "{requirement:?}");
         }
         let large = spec(12_000).requirement;
         assert_eq!([4, 12].map(|other| fits(&lab(other), &large, 0, &[])), [true, false], "only if no node has room");
-        assert!(fits(&lab(12), &changed(large, |it| Feature::SeveralNodes.require(it, true)), 0, &[]));
+        assert!(fits(&lab(12), &changed(large, |it| it.flags.has_ranks = true), 0, &[]));
     }
 }

@@ -189,13 +189,11 @@ impl View {
         self.nodes.iter().filter(is_up).map(|(&node, _)| node)
     }
 
-    /// Whether `node` is available and permanent, and has the features that `group` needs. Every node can end a stopped group.
+    /// Whether `node` is available and permanent, and has the protocol that `group` needs. Every node can end a stopped group.
     pub(crate) fn can_coordinate(&self, node: NodeId, group: GroupId) -> bool {
         let is_stopped = || self.groups.get(&group).is_some_and(|live| live.record.stop.is_some());
-        let has_features = || self.spec(group).is_none_or(|spec| self.missing_feature(node, spec).is_none());
-        self.is_up(node)
-            && !self.is_temporary(node)
-            && ((has_features() && self.knows_edits(node, group)) || is_stopped())
+        let needs_upgrade = || self.spec(group).is_some_and(|spec| self.needs_upgrade(node, spec));
+        self.is_up(node) && !self.is_temporary(node) && (!needs_upgrade() || is_stopped())
     }
 
     /// The next coordinator of `group` if the current one is lost: the node with the highest rank that can coordinate it.
@@ -205,18 +203,14 @@ impl View {
         self.quota_coordinator(group).or_else(|| nodes.responsible(&group.0, Duty::Group(self, group)))
     }
 
-    /// The node that gets `group` if the order of the queue needs another coordinator. It is the same for all groups,
-    /// unless one needs a feature that it lacks.
-    pub(crate) fn queue_coordinator(&self, group: GroupId) -> Option<NodeId> {
-        Nodes { me: self.me, all: &self.nodes }.responsible(b"queue", Duty::Queue(self, group))
-    }
-
-    /// The only node that may place the jobs of `group`, if a quota limits them.
+    /// The only node that may place the jobs of `group`, if a quota limits them. It is the same for all groups, unless
+    /// one needs a protocol that it lacks.
     pub(crate) fn quota_coordinator(&self, group: GroupId) -> Option<NodeId> {
         let is_limited = self.spec(group).is_some_and(|spec| self.policy.limits(spec))
             && self.groups[&group].record.stop.is_none()
             && !is_injected(InjectedBug::QuotaPerCoordinator);
-        is_limited.then(|| self.queue_coordinator(group))?
+        let nodes = Nodes { me: self.me, all: &self.nodes };
+        is_limited.then(|| nodes.responsible(b"queue", Duty::Queue(self, group)))?
     }
 
     /// Updates the view with a changed record. Finished groups are removed.
@@ -454,11 +448,6 @@ impl NodeView {
     #[must_use]
     pub fn used(&self) -> Reservation {
         self.advert.as_ref().map(|advert| advert.used.clone()).unwrap_or_default()
-    }
-
-    /// All its reservations. A node of 0.5.0 lists those apart that still yield to users with a lower share.
-    pub fn all_reserved(&self) -> impl Iterator<Item = &ReservedRoom> {
-        self.notes.yielding.iter().chain(&self.reserved)
     }
 
     /// Version of its last advert.

@@ -7,7 +7,6 @@ use proto::cluster::message::{Advert, Message};
 use proto::cluster::reserved::QueueNotes;
 use proto::history::congestion::Congestion;
 use proto::injected_bug::{InjectedBug, is_injected};
-use proto::model::feature::Feature;
 use proto::model::id::NodeId;
 use proto::model::time::Now;
 use proto::model::time::Timestamp;
@@ -84,9 +83,8 @@ impl Core {
         self.is_reserved_unsent |= self.awaited_adverts.contains(&from);
         let was_full = self.view.nodes.get(&from).is_some_and(|seen| seen.is_disk_full());
         self.take_overs.is_unsure |= was_full != advert.capacity.is_disk_full();
-        let features = |core: &Self| core.view.nodes.get(&from).map_or(0, |seen| seen.features());
-        let (before, is_announcing) =
-            (features(self), self.view.nodes.get(&self.view.me).is_some_and(|own| own.features() > 0));
+        let protocol = self.view.nodes.get(&from).map(|seen| seen.capacity.protocol());
+        let is_upgraded = protocol != Some(advert.capacity.protocol());
         let is_first = self.view.nodes.get(&from).is_none_or(|seen| seen.advert.is_none());
         if !is_first && self.view.nodes[&from].version().0 < advert.version.0 {
             self.view.failures.on_restart(from);
@@ -99,8 +97,8 @@ impl Core {
         }
         if self.view.on_advert(from, advert) {
             self.coordinator.mark_dirty();
-            // The features of a node decide which groups it may coordinate.
-            self.members_changed |= features(self) != before || (is_first && is_announcing);
+            // The protocol of a node decides which groups it may coordinate.
+            self.members_changed |= is_first || is_upgraded;
         }
     }
 
@@ -146,7 +144,7 @@ impl Core {
             news.push(AdvertMessage::Notes(notes));
         }
         for message in news {
-            for node in self.view.peers().filter(|node| self.view.nodes[node].has(Feature::Reservations)) {
+            for node in self.view.peers() {
                 out.send(node, message.clone().into());
             }
         }

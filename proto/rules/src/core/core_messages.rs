@@ -136,7 +136,7 @@ impl Core {
     }
 
     fn on_cancel(&mut self, now: Now, from: NodeId, mut attempts: Vec<AttemptId>, out: &mut Out) {
-        attempts.retain(|&attempt| !self.worker.outlasts_cancel(now, from, attempt, &self.view));
+        attempts.retain(|&attempt| !self.worker.outlasts_cancel(now, attempt, &self.view));
         self.worker.on_cancel(now, from, &attempts, out);
     }
 

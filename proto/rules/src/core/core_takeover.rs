@@ -1,5 +1,5 @@
-//! The part of the core that takes groups over: from a coordinator that is gone, for the sake of one plan or of a
-//! quota, or from an earlier release that reserves no room for them.
+//! The part of the core that takes groups over: from a coordinator that is gone, or for the sake of one plan or of a
+//! quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +7,6 @@ use std::time::Duration;
 use proto::cluster::live_group::LiveGroup;
 use proto::cluster::message::Message;
 use proto::history::event::Event;
-use proto::model::feature::Feature;
 use proto::model::id::GroupId;
 use proto::model::time::Now;
 use proto::model::time::Timestamp;
@@ -51,7 +50,7 @@ impl TakeOvers {
         out.events.push(Event::TookOver { group, epoch });
     }
 
-    /// Takes over `group` if its coordinator is gone or lacks a feature, and this node is the next one in order.
+    /// Takes over `group` if its coordinator is gone or needs an upgrade, and this node is the next one in order.
     fn take_orphan(&mut self, group: GroupId, live: &LiveGroup, view: &View, out: &mut Out) {
         let is_orphan = live
             .record
@@ -74,9 +73,7 @@ impl TakeOvers {
             return;
         }
         for node in coordinators.filter(|&node| node != view.me) {
-            let newest = if view.keeps_quotas_apart(node) { FENCED_MAX } else { usize::MAX };
-            let groups = Vec::from_iter(view.contested.of(node).rev().take(newest));
-            for group in groups.into_iter().rev() {
+            for group in view.contested.of(node) {
                 let is_wanted = (may_repeat || !self.epochs.contains_key(&group))
                     && view.can_coordinate(view.me, group)
                     && view.quota_coordinator(group).is_none_or(|other| other == view.me);
@@ -133,22 +130,12 @@ impl Core {
         let view = &self.view;
         self.take_overs.take_contested(true, view, out);
         let checks_quotas = std::mem::take(&mut self.take_overs.is_unsure) && view.policy.limits_running();
-        let is_older = |node| view.nodes.get(&node).is_some_and(|seen| seen.lacks(Feature::Reservations));
-        let neglected = self.worker.pull().demands().filter(|&(coordinator, demand)| {
-            is_older(coordinator) && !is_older(view.me) && view.has_waited(now.unix_ms, demand.submitted_unix_ms)
-        });
-        let neglected = Vec::from_iter(neglected);
-        if !checks_quotas && neglected.is_empty() {
+        if !checks_quotas {
             return;
         }
         for (&group, live) in &view.groups {
-            let Some((claim, spec)) = live.record.claim.zip(view.spec(group)) else { continue };
-            let is_neglected = view.has_waited(now.unix_ms, group.unix_ms())
-                && neglected
-                    .iter()
-                    .any(|(coordinator, demand)| *coordinator == claim.coordinator && demand.is_of(spec));
-            let next = if is_neglected { view.queue_coordinator(group) } else { view.quota_coordinator(group) };
-            if next == Some(view.me) {
+            let Some(claim) = live.record.claim else { continue };
+            if view.quota_coordinator(group) == Some(view.me) {
                 // The claim can be refused or lose, and no other node starts the jobs under a quota.
                 self.take_overs.is_unsure |= claim.coordinator != view.me;
                 self.take_overs.take(group, live, view, out);

@@ -7,7 +7,6 @@ use proto::cluster::temporary_message::{Files, TemporaryMessage};
 use proto::history::entry::FIRST_INCARNATION;
 use proto::history::event::AttemptFinished;
 use proto::history::record::{Records, apply};
-use proto::model::feature::Feature;
 use proto::model::job::Ending;
 
 use super::*;
@@ -37,7 +36,7 @@ impl Records for Machine {
 }
 
 fn advert_of(version: (u64, u64)) -> Message {
-    let capacity = Capacity { labels: Feature::labels().collect(), ..capacity(4_000) };
+    let capacity = capacity(4_000);
     Message::Advert(Box::new(Advert { version, ..advert(1, &capacity, Accepting::Yes) }))
 }
 

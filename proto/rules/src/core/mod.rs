@@ -36,7 +36,6 @@ use proto::history::record::{Record, RecordKey};
 use proto::history::snapshot::SignedSnapshot;
 use proto::injected_bug::{InjectedBug, is_injected};
 use proto::model::capacity::{Capacity, Reservation};
-use proto::model::feature::Feature;
 use proto::model::id::{AttemptId, GroupId, JobId, NodeId};
 use proto::model::time::Now;
 use proto::model::time::{Hlc, Timestamp};
@@ -449,7 +448,7 @@ impl Core {
             Input::Refused(node) => self.on_refused(now, node),
             Input::HostHeard(node) => self.doubts.on_sign(node, LifeSign::Packet),
             Input::Submit { request, group, mut spec, inline } => {
-                self.view.require_features(&mut spec);
+                self.view.require_protocol(&mut spec.requirement);
                 self.view.weigh_gpu_share(&mut spec.requirement);
                 let bundle = spec.bundle.filter(|_| inline.is_empty());
                 let waiting = PendingRequest::Submission { request, group, bundle };
@@ -568,9 +567,7 @@ impl Core {
         }
         self.advert.hurry();
         self.send_advert(now, out);
-        let understands =
-            |node: &NodeId| *node == self.view.me || self.view.nodes.get(node).is_some_and(|it| it.has(Feature::Plan));
-        for node in self.view.contested.coordinators().filter(understands) {
+        for node in self.view.contested.coordinators() {
             out.send(node, AdvertMessage::Vacated(attempts.clone()).into());
         }
     }

@@ -78,7 +78,7 @@ impl Pool {
             "is not among the places that the job allows".to_owned()
         } else if requirement.outside_time().is_some_and(|time| time >= usable) {
             format!("takes only jobs that are --interruptible, or have a --timeout below {}s", usable.as_secs())
-        } else if !proto::model::feature::user_labels(&requirement.labels).iter().all(has_label) {
+        } else if !proto::model::labels::user_labels(&requirement.labels).iter().all(has_label) {
             "lacks a label of the job".to_owned()
         } else if !self.machine().fits(&size_of(requirement), &Reservation::default()) {
             let cpus = f64::from(self.cpu_milli) / 1_000.0;

@@ -275,7 +275,6 @@ fn free_room_on_open_nodes_is_used_before_new_machines() {
         let mut view = view(&[TWO]);
         let machine = changed(capacity(4_000), |it| it.make_temporary(Some("hpc"), Some("fnode-1-1")));
         view.on_advert(TWO, changed(test_support::advert(2, &machine, accepting), |it| it.used.cpu_milli = cpu_milli));
-        view.nodes.values_mut().for_each(|seen| seen.capacity.labels.extend(proto::model::feature::Feature::labels()));
         let demand = pool().demand(&[(&interruptible(), jobs, ranks)], ME, &view.nodes);
         assert_eq!((demand.machines, demand.nodes), (machines, [("fnode-1-1".to_owned(), cpu_milli > 0)].into()));
     }

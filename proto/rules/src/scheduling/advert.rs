@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use proto::cluster::advert_message::AdvertMessage;
 use proto::cluster::message::{Advert, Message};
-use proto::model::feature::Feature;
 use proto::model::id::NodeId;
 use proto::model::time::Now;
 use proto::model::time::Timestamp;
@@ -138,7 +137,7 @@ impl OwnAdvert {
         }
         for node in peers {
             let (since, version) = (self.same_since, advert.version);
-            if since < version.1 && view.nodes[&node].has(Feature::Changes) {
+            if since < version.1 {
                 out.send(node, AdvertMessage::Used { since, version, used: advert.used.clone() }.into());
             } else {
                 out.send(node, Message::Advert(Box::new(advert.clone())));
@@ -197,10 +196,8 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_that_know_changes_get_the_reserved_resources_alone() {
-        let (mut view, worker) = (view(&[TWO, THREE]), Worker::new(capacity(4_000)));
-        view.nodes.get_mut(&TWO).expect("a peer").capacity.labels.extend(Feature::labels());
-        view.nodes.get_mut(&THREE).expect("a peer").capacity.labels.clear();
+    fn a_change_of_the_reserved_resources_is_sent_alone() {
+        let (view, worker) = (view(&[TWO, THREE]), Worker::new(capacity(4_000)));
         let mut own = OwnAdvert::new(3, String::new(), String::new(), Vec::new());
         let mut whole = |ms, change: fn(&mut Advert)| {
             own.last.iter_mut().for_each(change);
@@ -208,7 +205,7 @@ mod tests {
             Vec::from_iter(sent.iter().map(|(_, message)| matches!(message, Message::Advert(_))))
         };
         assert_eq!(whole(0, |_| ()), [true, true]);
-        assert_eq!(whole(100, |last| last.used.cpu_milli = 1), [false, true]);
+        assert_eq!(whole(100, |last| last.used.cpu_milli = 1), [false, false]);
         assert_eq!(whole(200, |last| last.bundles.push([1; 8])), [true, true]);
         assert_eq!(whole(60_200, |_| ()), [true, true]);
     }

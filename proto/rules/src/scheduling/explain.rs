@@ -237,7 +237,8 @@ fn lacks_on(
     let is_too_large = spec.node_count().min > 1 && !seen.capacity.has_disk_for(spec);
     let more = [
         (!view.admits(node, &spec.user, requirement)).then_some(UnmetRequirement::NotAccepting),
-        view.missing_feature(node, spec).map(|label| UnmetRequirement::Label(label.to_owned())),
+        view.needs_upgrade(node, spec)
+            .then(|| UnmetRequirement::Label(proto::model::protocol::label(requirement.protocol))),
         is_too_large.then_some(UnmetRequirement::Disk),
     ];
     let more = Vec::from_iter(more.into_iter().flatten().filter(|unmet| !lacks.contains(unmet)));
@@ -296,7 +297,7 @@ pub(crate) fn explain(
         let kind = kinds.entry(spec.map(|spec| seen.capacity.kind(&spec.requirement))).or_insert(next_kind);
         explanation.kinds.insert(node, *kind);
         explanation.obstacles.extend(obstacle.map(|obstacle| (node, obstacle)));
-        if view.is_up(node) && seen.all_reserved().any(|room| room.job.group == job.group) {
+        if view.is_up(node) && seen.reserved.iter().any(|room| room.job.group == job.group) {
             explanation.reserved_on.insert(node);
         }
         explanation.nodes.push((node, lacks));
@@ -412,7 +413,7 @@ mod tests {
         assert_eq!(at(9_000).free_alike(), 1);
         view.policy.bookings.values_mut().for_each(|it| it.holder = proto::people::BookedFor::User("bob".to_owned()));
         let mut preemptible = spec(100);
-        proto::model::feature::Feature::Preemption.require(&mut preemptible.requirement, true);
+        preemptible.requirement.flags.is_preemptible = true;
         submitted(&mut view, group(8), preemptible, 1, ME);
         let is_kept_out = |number| {
             explained(&view, job(number))

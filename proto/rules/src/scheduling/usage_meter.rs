@@ -108,7 +108,6 @@ mod tests {
     fn the_document_of_a_removed_node_is_deleted_when_it_no_longer_counts() {
         let mut view = view(&[]);
         view.policy.apply(&Key::QueueSettings.name(), Some(r#"{"half_life_s":1000}"#));
-        view.nodes.get_mut(&ME).unwrap().capacity.labels.extend(proto::model::feature::Feature::labels());
         let usage = format!(r#"{{"at_unix_ms":{},"users":{{"ada":5000}}}}"#, at(0).unix_ms);
         let [own, removed] = [ME, TWO].map(|node| Key::Usage(&node.to_string()).name());
         [&own, &removed].iter().for_each(|name| view.policy.apply(name, Some(&usage)));

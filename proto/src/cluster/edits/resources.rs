@@ -1,7 +1,6 @@
 //! The change of a waiting job's resources.
 //!
-//! The changed job requires [`Feature::Levers`], so older nodes neither run it nor keep coordinating it. An attempt that
-//! still gets the earlier resources is requeued, because quotas count every attempt with the present ones.
+//! An attempt that still gets the earlier resources is requeued, because quotas count every attempt with the present ones.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,7 +13,6 @@ use crate::history::event::{Event, Mark};
 use crate::history::record::{AttemptRecord, GroupRecord};
 use crate::model::capacity::Requirement;
 use crate::model::codec::{from_text, to_text};
-use crate::model::feature::Feature;
 use crate::model::gpus::{CUDA_LABEL, GPUS_LABEL, is_gpu_key};
 use crate::model::id::{GroupId, JobId};
 use crate::model::job::GroupSpec;
@@ -70,7 +68,6 @@ impl JobResources {
             required.labels.remove(GPUS_LABEL);
             required.labels.extend((self.gpus > 0).then(|| (GPUS_LABEL.to_owned(), String::new())));
         }
-        Feature::Levers.require(required, true);
     }
 
     /// The event that gives these resources to `group`. Its `record` must have its edits applied.
@@ -85,10 +82,6 @@ impl JobResources {
 }
 
 impl GroupRecord {
-    pub fn has_changed_resources(&self) -> bool {
-        self.marks.has(RESOURCES)
-    }
-
     pub fn resource_history(&self) -> Option<ResourceHistory> {
         let (_, text) = self.marks.tags.get(RESOURCES)?;
         from_text(text.as_ref()?)

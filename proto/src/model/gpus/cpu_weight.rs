@@ -21,7 +21,6 @@ impl Capacity {
 #[cfg(test)]
 mod tests {
     use crate::model::capacity::{Capacity, Gpu, Requirement, Reservation};
-    use crate::model::feature::Feature;
     use crate::model::size::ByteSize;
 
     #[test]
@@ -29,7 +28,7 @@ mod tests {
         let memory = ByteSize(80 << 30);
         let gpu = |number: u32| Gpu { uuid: number.to_string(), memory, memory_free: memory, ..Gpu::default() };
         let gpus = (0..4).map(gpu).collect();
-        let node = Capacity { cpu_milli: 64_000, gpus, labels: Feature::labels().collect(), ..Capacity::default() };
+        let node = Capacity { cpu_milli: 64_000, gpus, ..Capacity::default() };
         let weight = |cpu_milli, gpus, share| {
             let mut requirement = Requirement { cpu_milli, gpus, ..Requirement::default() };
             requirement.share_gpus(share);

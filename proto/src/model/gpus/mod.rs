@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::model::capacity::{Capacity, Gpu, Requirement, Reservation, UnmetRequirement};
-use crate::model::feature::Feature;
 
 mod cpu_weight;
 mod cuda_code;
@@ -26,7 +25,7 @@ pub use shares::card_of;
 pub use speed::{GpuRanking, GpuSpeed};
 
 const PREFIX: &str = "fnode.gpu/";
-/// Labels of a job. Older nodes lack them, and so never run it.
+/// Labels of a job.
 pub const MODEL_LABEL: &str = "fnode.gpu/model";
 pub const VENDOR_LABEL: &str = "fnode.gpu/vendor";
 /// The [`CudaCode`] of the job's packages. Only a build shows it, so it comes from a tag, and is never stored.
@@ -172,7 +171,6 @@ impl Requirement {
         self.labels.retain(|key, _| !is_gpu_key(key));
         let given = [(MODEL_LABEL, model), (VENDOR_LABEL, vendor)].into_iter();
         self.labels.extend(given.filter_map(|(key, value)| Some((key.to_owned(), value?.to_lowercase()))));
-        Feature::GpuChoice.require(self, model.or(vendor).is_some());
     }
 
     pub fn accepts(&self, gpu: &Gpu) -> bool {

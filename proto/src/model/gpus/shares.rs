@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::model::capacity::{Capacity, Gpu, Requirement, Reservation};
-use crate::model::feature::Feature;
 use crate::model::size::ByteSize;
 
 /// Labels of a job: the bytes that it gets of each card, and what that counts in thousandths of a card.
@@ -43,7 +42,6 @@ impl Requirement {
     pub fn share_gpus(&mut self, share: Option<ByteSize>) {
         self.labels.retain(|key, _| key != SHARE_LABEL && key != FRACTION_LABEL);
         self.labels.extend(share.map(|share| (SHARE_LABEL.to_owned(), share.0.to_string())));
-        Feature::GpuShare.require(self, share.is_some());
     }
 
     /// Its GPUs in thousandths, as quotas and the fair share count them.

@@ -16,7 +16,7 @@ fn node(names: &[&str]) -> Capacity {
         memory_free: ByteSize(80 << 30),
         ..Gpu::default()
     };
-    let labels = Feature::labels().chain([(GPUS_LABEL.to_owned(), String::new())]).collect();
+    let labels = [(GPUS_LABEL.to_owned(), String::new())].into();
     Capacity { cpu_milli: 8_000, gpus: names.iter().enumerate().map(gpu).collect(), labels, ..Capacity::default() }
 }
 
@@ -62,12 +62,9 @@ fn a_job_gets_only_the_model_and_the_vendor_that_it_asks_for() {
 }
 
 #[test]
-fn a_choice_keeps_the_job_from_older_nodes() {
-    let older = Capacity { labels: BTreeMap::new(), ..node(&[A100]) };
+fn a_choice_is_no_label_of_the_user_and_can_be_removed() {
     let mut requirement = wants(1, Some("a100"), None);
-    assert!(
-        gets(&older, &requirement, &[]).is_err() && crate::model::feature::user_labels(&requirement.labels).is_empty()
-    );
+    assert!(crate::model::labels::user_labels(&requirement.labels).is_empty());
     requirement.choose_gpus(None, None);
     assert_eq!(requirement, Requirement { gpus: 1, ..Requirement::default() });
 }

@@ -414,7 +414,7 @@ impl From<&proto::GroupSpec> for JobDetails {
             gpu_vendor: requirement.gpu_vendor().map(str::to_owned),
             gpu_share_bytes: requirement.gpu_share().map(|share| share.0),
             python: requirement.python.clone(),
-            labels: proto::model::feature::user_labels(&requirement.labels),
+            labels: proto::model::labels::user_labels(&requirement.labels),
             nodes: requirement.nodes.clone(),
             data: requirement.data.clone(),
             secrets: spec.secrets.clone(),

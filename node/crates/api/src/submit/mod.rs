@@ -445,6 +445,7 @@ impl SubmitRequest {
             labels: self.labels.clone(),
             nodes: self.nodes.clone(),
             data: self.data.clone(),
+            ..Requirement::default()
         };
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
         requirement.share_gpus(self.gpu_share());
@@ -452,9 +453,7 @@ impl SubmitRequest {
         if proto::model::sharing::is_batch(&self.command) {
             proto::model::batch::require_whole(&mut requirement, &self.env);
         }
-        proto::model::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
-        proto::model::feature::Feature::Sessions
-            .require(&mut requirement, crate::job::session::is_shell(&self.command));
+        requirement.flags.is_preemptible = self.preemptible;
         requirement
     }
 }
@@ -462,7 +461,7 @@ impl SubmitRequest {
 /// The labels of a job without those that other options imply.
 fn asked_labels(spec: &GroupSpec) -> BTreeMap<String, String> {
     let (mut labels, mut implied) =
-        (proto::model::feature::user_labels(&spec.requirement.labels), GroupSpec::new("", "", Vec::new()));
+        (proto::model::labels::user_labels(&spec.requirement.labels), GroupSpec::new("", "", Vec::new()));
     implied.requirement.gpus = spec.requirement.gpus;
     proto::image::of(spec).iter().for_each(|image| proto::image::set(&mut implied, image));
     labels.retain(|key, value| implied.requirement.labels.get(key) != Some(value));

@@ -145,10 +145,9 @@ pub fn parse(value: &serde_json::Value) -> Result<ParsedDefinition> {
 /// Those of [`parse`].
 pub fn preview(request: &PreviewRequest) -> Result<SweepPreview> {
     let ParsedDefinition { definition, trials, warning, .. } = parse(&request.definition)?;
-    let is_exact = command::needs_exact_values(&request.command, &definition);
     let sample = |number| {
         let params = definition.generate(number);
-        TrialSample { number, command: command::fill(&request.command, &definition.space, &params, is_exact), params }
+        TrialSample { number, command: command::fill(&request.command, &definition.space, &params, true), params }
     };
     let shown = request.samples.unwrap_or(SAMPLES_DEFAULT).min(SAMPLES_MAX).min(trials);
     let mut warnings = distribution::warnings(&Field::root(&request.definition), "");

@@ -229,17 +229,12 @@ fn status_text(status: &Status, output: Printer) -> String {
     text
 }
 
-/// The current or next bookings of the nodes, and the nodes that weaken the order of the queue.
+/// The current or next bookings of the nodes.
 fn queue_notes(nodes: &[NodeStatus]) -> Vec<String> {
     let mut bookings = Vec::from_iter(nodes.iter().filter_map(|node| node.booking.as_ref()));
     bookings.sort_by_key(|booking| (booking.from_unix_ms, &booking.name));
     bookings.dedup();
-    let older = Vec::from_iter(nodes.iter().filter(|node| node.is_outside_plan).map(|node| node.name.as_str()));
-    let upgrade = (!older.is_empty()).then(|| {
-        let names = older.join(", ");
-        format!("upgrade fnode on {names}; until then, jobs may start out of turn, also under a quota")
-    });
-    bookings.into_iter().map(jobs::queue::booking_text).chain(upgrade).collect()
+    bookings.into_iter().map(jobs::queue::booking_text).collect()
 }
 
 fn problem_text(problem: &NodeProblem) -> String {

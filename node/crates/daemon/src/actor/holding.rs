@@ -4,7 +4,6 @@ use proto::NodeId;
 use proto::cluster::hold_message::{FILES_BYTES_MAX, HoldWithFiles};
 use proto::cluster::message::Message;
 use proto::history::entry::Position;
-use proto::model::feature::Feature;
 use proto::model::job::BundleRef;
 use rules::Input;
 
@@ -14,8 +13,7 @@ use crate::task_report::TaskReport;
 
 impl LoopActor {
     pub(super) fn ask_to_hold(&self, to: NodeId, position: Position, bundle: BundleRef) {
-        let takes_files = self.core.view().nodes.get(&to).is_some_and(|seen| seen.has(Feature::Changes));
-        if !takes_files || !self.context.blobs.is_new(bundle.manifest) {
+        if !self.context.blobs.is_new(bundle.manifest) {
             return self.context.send(to, &Message::Hold { position, bundle: Some(bundle) });
         }
         let context = self.context.clone();

@@ -17,10 +17,9 @@ pub(crate) enum EnvironmentQuestion {
     Build(EnvironmentNeeds, BuildOrder),
 }
 
-/// Stands before the path in a [`BuildOrder`] if the job requires the feature `Projects`. A node of an earlier release
-/// finds no such file, and answers that it is unable.
+/// Stands before the path in a [`BuildOrder`] if the job installs its project.
 pub(crate) const PROJECT_MARK: &str = "project:";
-/// Stands between the path and the `BuildWishes` of the job, if it has any. Earlier releases are then unable, too.
+/// Stands between the path and the `BuildWishes` of the job, if it has any.
 pub(crate) const WISHES_MARK: char = '\0';
 
 /// Where the requirements of a job are.

@@ -111,7 +111,7 @@ pub struct EnvironmentRequest {
     /// Whether to build the environment on top of the packages of that Python. Packages in the environment itself have
     /// priority.
     pub is_layered: bool,
-    /// Whether the job requires the feature `Projects`. Other jobs get the environments that earlier releases build.
+    /// Whether the project's own tool builds the environment, and installs the packages in the project too.
     pub is_project: bool,
     /// The user who builds the environment. Packages execute their own code during installation, so only jobs of the
     /// same user can use the result. `None` means the node's user.

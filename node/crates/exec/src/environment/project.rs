@@ -94,8 +94,7 @@ pub fn declared_in(file: &Path, read: ReadFile) -> Declared {
     if has_dependencies { Declared::Dependencies } else { Declared::Nothing }
 }
 
-/// Whether a node of an earlier release would install something else for this file, or nothing. The job then requires
-/// the feature `Projects`.
+/// Whether this file needs more than a list of packages from an index: the project's own tool, or its local packages.
 #[must_use]
 pub fn needs_project(file: &Path, read: ReadFile) -> bool {
     if is_project_file(file) {

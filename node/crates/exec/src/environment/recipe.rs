@@ -34,7 +34,7 @@ pub(super) enum Install {
     Requirements,
     /// `uv pip install -r pylock.toml`. pip does not support this format yet.
     PyLock,
-    /// `uv sync --frozen` without the project itself, for jobs of earlier releases.
+    /// `uv sync --frozen` without the project itself, in an image and for jobs that 0.2.0 has stored.
     UvSync,
     /// `uv sync`.
     UvProject,

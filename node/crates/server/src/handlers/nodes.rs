@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use daemon::NodeHandle;
 use proto::history::event::Event;
-use proto::model::feature::user_labels;
 use proto::model::gpus::drained_label;
+use proto::model::labels::user_labels;
 use rules::cluster::view::NodeView;
 
 use crate::Api;

@@ -11,7 +11,6 @@ use api::error::{ErrorBody, ErrorCode};
 use api::job::names::NameQuery;
 use daemon::{NodeHandle, ViewSnapshot};
 use proto::history::record::{GroupRecord, JobRecord};
-use proto::model::feature::Feature;
 use proto::names::{NamedWork, WorkKind};
 use proto::{GroupId, JobId, Member, NodeId};
 use rules::pool::{Pool, PoolState};
@@ -35,18 +34,6 @@ pub async fn view(node: &NodeHandle) -> Result<(ViewSnapshot, Names), ApiError> 
     let (records, pools) = blocking(move || Ok::<_, daemon::NodeError>((handle.nodes()?, pools(&handle)?))).await?;
     let names = Names::new(&records, &view).with_pools(pools, &view);
     Ok((view, names))
-}
-
-/// The end of a message that names the nodes without `feature`. Empty if all have it.
-pub(crate) async fn older_nodes(node: &NodeHandle, feature: Feature) -> Result<String, ApiError> {
-    let (view, names) = view(node).await?;
-    let older = view.nodes.iter().filter(|(_, seen)| seen.advert.is_some() && !seen.has(feature));
-    let older: Vec<String> = older.map(|(&id, _)| names.name(id)).collect();
-    Ok(if older.is_empty() {
-        String::new()
-    } else {
-        format!("; upgrade these nodes, which ignore that: {}", older.join(", "))
-    })
 }
 
 /// Fails unless `name` is the caller, was added, or has jobs. Otherwise it is probably a typing error.

@@ -12,7 +12,6 @@ use axum::Json;
 use axum::http::Method;
 use daemon::{NodeHandle, ViewSnapshot, unix_ms};
 use proto::NodeId;
-use proto::model::feature::Feature;
 use proto::people::{BookedFor, Booking, Key, Policy};
 use rules::cluster::occupants::Occupant;
 
@@ -147,14 +146,7 @@ fn nodes(request: &BookingRequest, view: &ViewSnapshot, names: &Names) -> Result
         (false, false) => request.nodes.iter().map(|name| node_id(view, names, name)).collect::<Result<_, _>>()?,
         _ => return Err(ErrorBody::bad_input("a booking needs its nodes", "set either nodes or all_nodes").into()),
     };
-    let is_older =
-        |id: &&NodeId| view.nodes.get(*id).is_some_and(|it| it.advert.is_some() && !it.has(Feature::Reservations));
-    let older: Vec<String> = nodes.iter().filter(is_older).map(|&id| names.name(id)).collect();
-    if older.is_empty() {
-        return Ok(nodes);
-    }
-    let message = format!("these nodes are too old to follow a booking: {}", older.join(", "));
-    Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade them, or empty them now with: fnode node drain").into())
+    Ok(nodes)
 }
 
 /// Checks the period, and returns its start.

@@ -10,13 +10,11 @@ use api::submit::TIMEOUT_MAX_S;
 use axum::Json;
 use axum::http::Method;
 use daemon::NodeHandle;
-use proto::model::feature::Feature;
 use proto::people::{Key, QueueSettings};
 
 use super::{Edit, set};
 use crate::auth::rights::{Rights, note_lever};
 use crate::error::{ApiResult, ValidJson};
-use crate::lookup::older_nodes;
 use crate::routes::{Right, Route};
 
 #[rustfmt::skip]
@@ -71,10 +69,8 @@ async fn change(
     let QueuePolicy { default_timeout_s, max_timeout_s, half_life_s } = shown(&settings);
     let [default, max, half_life] =
         [default_timeout_s, max_timeout_s, half_life_s].map(|seconds| seconds_text(&seconds));
-    let older = older_nodes(&node, Feature::Levers).await?;
-    let text = format!(
-        "new jobs have the default timeout {default} and the maximum {max}; the half-life is {half_life}{older}"
-    );
+    let text =
+        format!("new jobs have the default timeout {default} and the maximum {max}; the half-life is {half_life}");
     let done = edit.finish(vec![set(Key::QueueSettings, &settings)], "set", text).await?;
     note_lever(&done.done);
     Ok(done)

@@ -396,9 +396,6 @@ impl Launch {
                 }
             }
             round.connect(*id, step, &mut spec);
-            if step.needs.iter().any(|need| self.requests.get(need).is_some_and(|it| it.job.cache)) {
-                proto::model::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
-            }
             crate::versions::check_inputs(node, &mut spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));

@@ -13,7 +13,6 @@ use api::submit::shell::ShellInfo;
 use daemon::versions::Polled;
 use daemon::{NodeError, NodeHandle};
 use proto::history::event::Event;
-use proto::model::feature::Feature;
 use proto::model::job::{Dependency, Trigger};
 use proto::version::{PINS, pin_changes, to_text};
 use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
@@ -212,11 +211,11 @@ impl Work {
 async fn check_job(node: &NodeHandle, caller: &Caller, job: &SubmitRequest) -> Result<GroupSpec, ApiError> {
     api::options::entrances::SCHEDULE.check_request(job, "")?;
     let (view, names) = view(node).await?;
-    let needs_hub = !job.inputs.is_empty()
-        && Feature::Hub.is_required(&checked_spec(node, caller, job, &view, &names).await?.1.requirement);
+    let needs_hub =
+        !job.inputs.is_empty() && checked_spec(node, caller, job, &view, &names).await?.1.requirement.flags.uses_hub;
     let without_inputs = SubmitRequest { inputs: Vec::new(), ..job.clone() };
     let (_, mut spec) = checked_spec(node, caller, &without_inputs, &view, &names).await?;
-    Feature::Hub.require(&mut spec.requirement, needs_hub);
+    spec.requirement.flags.uses_hub = needs_hub;
     Ok(spec)
 }
 

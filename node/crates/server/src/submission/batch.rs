@@ -25,7 +25,7 @@ pub(super) fn adapted(request: &SubmitRequest, view: &ViewSnapshot, names: &Name
                 request.node_count.as_ref().is_none_or(|count| !(1..count.min as usize).contains(&required.nodes.len()))
             })
             .ok_or_else(|| ErrorBody::bad_input(TOO_FEW, "change these headers, or give --node before --sbatch"))?;
-        request.labels = proto::model::feature::user_labels(&required.labels);
+        request.labels = proto::model::labels::user_labels(&required.labels);
         (request.nodes, request.cpu_milli, request.gpus) = (required.nodes, required.cpu_milli, required.gpus);
         Choices::edit(&mut request.env, |it| it.notes = notes);
     }

@@ -34,9 +34,6 @@ pub(super) async fn add_inputs(
         if kept.contains(text) {
             named = repetition(node, named).await.unwrap_or(named);
         }
-        if input.is_in_place() || input.has_all_trials() {
-            proto::model::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
-        }
         let on = rounds(node, named)?.pop().filter(|_| !kept.contains(text)).map_or(named, |(last, _)| last);
         let (group, job) = job_records(node, on).await?;
         group.submitted.iter().try_for_each(|it| check_source(&input, &it.spec, on.member))?;
@@ -45,9 +42,6 @@ pub(super) async fn add_inputs(
                 return Err(of_colleague(&input.step, &theirs.user, named));
             }
             scope::check_flow(node, &format!("job {on}"), &theirs.project, &spec.project)?;
-        }
-        if group.submitted.iter().any(|it| it.spec.options.cache.is_some() && proto::sweep::is_sweep(&it.spec)) {
-            proto::model::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
         }
         if !has_ended(on, &group, job.as_ref()) && spec.after.iter().all(|it| it.on != named) {
             spec.after.push(Dependency { on, trigger: Trigger::AllSucceeded });
@@ -113,7 +107,7 @@ pub(crate) fn check_source(input: &StepInput, spec: &GroupSpec, member: Member) 
 }
 
 /// Lets the jobs of `spec` continue those of the `earlier` groups, the newest first. If these have saved nothing, the
-/// jobs stay as they are, so that older nodes can run them.
+/// jobs stay as they are.
 pub(crate) async fn continue_from(
     node: &NodeHandle,
     spec: &mut GroupSpec,

@@ -26,8 +26,8 @@ use proto::checkpoint::moves::ancestors;
 use proto::checkpoint::parts::{SEPARATE, has_separate_directories};
 use proto::model::blob::{FileKind, os_path};
 use proto::model::capacity::UnmetRequirement;
-use proto::model::feature::{CONDA_LABEL, Feature, user_labels};
 use proto::model::job::{BundleRef, GroupSpec, Trigger};
+use proto::model::labels::{CONDA_LABEL, user_labels};
 use proto::{ContentId, GroupId, JobId, Manifest, Member};
 use rules::scheduling::explain::Explanation;
 
@@ -148,8 +148,6 @@ async fn derive(
     }
     let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
     earlier::add_inputs(node, &mut spec, &request.job_inputs, &kept).await?;
-    let has_inputs_beside = proto::pipeline::input_paths(&spec).any(|path| path.starts_with("../"));
-    Feature::InputsBeside.require(&mut spec.requirement, has_inputs_beside);
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
     reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;
@@ -169,10 +167,8 @@ fn check_start(spec: &GroupSpec, files: Option<&Manifest>) -> Result<(), ErrorBo
     ))
 }
 
-/// Checks that the checkpoint directory can be made among the files of a job, and keeps the job from nodes that cannot
-/// unpack them.
+/// Checks that the checkpoint directory can be made among the files of a job.
 pub fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(), ErrorBody> {
-    Feature::AnyNames.require(&mut spec.requirement, files.check_portable().is_err());
     spec.edit_options(|options| options.set_saved_paths(&options.given_paths(), files));
     let directories = |(path, is_made): (_, bool)| ancestors(path).chain(is_made.then_some(path));
     let mut on_the_way = spec.options.saved_paths().flat_map(directories).filter_map(|path| files.get(path));
@@ -185,7 +181,7 @@ pub fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(), ErrorB
     }
 }
 
-/// Gives a job the environment that its user has chosen. Keeps it from nodes that cannot build that, or would build another one.
+/// Gives a job the environment that its user has chosen. Keeps it from nodes that cannot build that.
 pub async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) -> Result<(), ApiError> {
     let (choices, mut is_project) = (Choices::of(&spec.env), false);
     if let Some(bundle) = spec.bundle.filter(|_| spec.environment.is_some() || choices.packages.is_some()) {
@@ -207,7 +203,7 @@ pub async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) -> Resu
     }
     proto::image::of(spec).iter().for_each(|image| crate::images::set(spec, image));
     let is_conda = spec.environment.as_ref().is_some_and(|it| is_conda_file(&os_path(&it.path)));
-    Feature::Projects.require(&mut spec.requirement, is_project);
+    spec.requirement.flags.installs_project = is_project;
     spec.requirement.labels.remove(CONDA_LABEL);
     spec.requirement.labels.extend(is_conda.then(|| (CONDA_LABEL.to_owned(), String::new())));
     Ok(())
@@ -242,14 +238,7 @@ pub async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: RerunReque
     new.env.extend(of_node);
     new.near.append(&mut spec.near);
     new.edit_options(|options| (options.resume, options.step) = (spec.options.resume.take(), spec.options.step.take()));
-    for feature in [Feature::ExactValues, Feature::Retraining] {
-        feature.require(&mut new.requirement, feature.is_required(&spec.requirement));
-    }
-    for feature in
-        [Feature::ReusedValues, Feature::InputsInPlace].into_iter().filter(|it| it.is_required(&spec.requirement))
-    {
-        feature.require(&mut new.requirement, true);
-    }
+    new.requirement.flags.has_exact_values = spec.requirement.flags.has_exact_values;
     if new.project != spec.project && new.bundle.is_some() && new.bundle == spec.bundle {
         rights::foreign::add_sources(spec, [spec.project.clone()]);
     }

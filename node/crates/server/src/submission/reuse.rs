@@ -5,7 +5,6 @@ use api::submit::{Choices, SubmitRequest};
 use daemon::{NodeError, NodeHandle};
 use local::selection::{Selection, words};
 use proto::model::blob::FileKind;
-use proto::model::feature::Feature;
 use proto::reuse::obstacle;
 use proto::reuse::untraced::{is_outside, named_outside, obstacle_to_tracing};
 use proto::{GroupSpec, Manifest};
@@ -58,7 +57,6 @@ pub(super) fn fit_to_cache(node: &NodeHandle, spec: &mut GroupSpec, files: Optio
     if let Some((input, why)) = outside.as_ref().zip(why_untraced(spec)) {
         return refuse(format!("whether {input} has changed, because the job {why}"), AS_DATASET);
     }
-    Feature::Tracing.require(&mut spec.requirement, outside.is_some());
     if let Some(image) = proto::image::of(spec).filter(|it| it.manifest.is_empty() && !it.name.contains("@sha256:")) {
         return refuse(
             format!("which image {} a node will pull", image.name),

@@ -6,9 +6,7 @@ use axum::Json;
 use axum::http::Method;
 use proto::cluster::edits::JobEdit;
 use proto::history::event::Event;
-use proto::model::feature::Feature;
 use proto::model::job::{ARRAY_MAX, Dependency, IndexRanges, Trigger};
-use proto::sweep::command::needs_exact_values;
 use proto::sweep::{Continuation, Definition, ROUNDS_MAX, Scheduler, Search, round_group};
 use proto::{GroupId, GroupSpec, JobId};
 
@@ -68,10 +66,7 @@ pub(crate) async fn make_sweep(
         definition.warm_start.push(Sweep::find(node, name).await?.id);
     }
     spec.array = IndexRanges::from_range(0, trials.saturating_sub(1));
-    if definition.objective.as_ref().is_some_and(|it| it.summary.is_some()) {
-        Feature::Statistics.require(&mut spec.requirement, true);
-    }
-    Feature::ExactValues.require(&mut spec.requirement, needs_exact_values(&spec.command, &definition));
+    spec.requirement.flags.has_exact_values = true;
     definition.write_to(spec);
     Ok(SWEEP_DOCUMENTS.put(group, &spec.project))
 }

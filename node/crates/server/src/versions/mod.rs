@@ -384,7 +384,7 @@ async fn matching(node: &NodeHandle, input: &Input) -> Result<Manifest, ApiError
 pub async fn add_inputs(node: &NodeHandle, spec: &mut GroupSpec, added: &[ResolvedInput]) -> Result<(), ApiError> {
     let mut all: Vec<Input> = inputs(spec).into_iter().chain(added.iter().map(|it| it.input.clone())).collect();
     let origins: Vec<_> = all.iter().map(|input| node.versions().hub_origins(input)).collect::<Result<_, _>>()?;
-    proto::model::feature::Feature::Hub.require(&mut spec.requirement, origins.iter().any(|it| !it.is_empty()));
+    spec.requirement.flags.uses_hub = origins.iter().any(|it| !it.is_empty());
     if added.is_empty() {
         return Ok(());
     }
@@ -458,9 +458,6 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &mut GroupSpec) -> Res
             is_within(&file.path, &path) || is_within(&path, &file.path) && file.kind != FileKind::EmptyDirectory
         };
         let hidden = bundle.files.iter().find(is_in_the_way);
-        if hidden.is_some() {
-            proto::model::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
-        }
         let is_workspace = matches!(spec.role, proto::JobRole::Workspace(_));
         if let Some(file) = hidden.filter(|file| is_workspace || !is_within(&file.path, &path)) {
             let (what, option) = if manifest == NO_FILES {

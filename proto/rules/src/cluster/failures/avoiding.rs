@@ -26,7 +26,7 @@ impl View {
                 && self.lacks(node, &spec.requirement, &Reservation::default()).is_empty()
                 && self.nodes[&node].capacity.has_disk_for(spec)
                 && self.admits(node, &spec.user, &spec.requirement)
-                && self.missing_feature(node, spec).is_none()
+                && !self.needs_upgrade(node, spec)
         })
     }
 

@@ -73,7 +73,6 @@ fn jobs_that_fail_on_the_only_node_without_gpus_may_use_the_cpus_of_free_gpus() 
     let other = &mut view.nodes.get_mut(&TWO).unwrap().capacity;
     other.cpu_milli = 1_000;
     other.gpus = vec![proto::model::capacity::Gpu::default()];
-    other.labels.extend(proto::model::feature::Feature::labels());
     let kept = |cpu_milli| view.kept_for_gpus(TWO, &spec(cpu_milli).requirement, &Default::default()).cpu_milli;
     assert_eq!([1_000, 900].map(kept), [0, 500]);
     assert!(avoids(&view, 4, "a"));

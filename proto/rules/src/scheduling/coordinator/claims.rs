@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use proto::cluster::round_message::{Outlook, RoomClaim, RoundMessage};
 use proto::model::capacity::UnmetRequirement;
-use proto::model::feature::Feature;
 use proto::model::id::{GroupId, JobId, NodeId};
-use proto::model::job::GroupSpec;
 use proto::model::time::Now;
 use proto::model::time::Timestamp;
 
@@ -40,15 +38,8 @@ struct SentClaim {
 pub(super) struct WantedClaims(BTreeMap<(JobId, NodeId), RoomClaim>);
 
 impl WantedClaims {
-    pub(super) fn add(&mut self, node: NodeId, claim: &RoomClaim, spec: &GroupSpec, view: &View) {
-        let seen = &view.nodes[&node];
-        // A worker of 0.5.0 would order several claims by its own rules. One of 0.4.0 would keep the room for a job on
-        // one node even from that job.
-        let is_understood = (seen.has(Feature::Plan) || self.0.keys().all(|(_, other)| *other != node))
-            && (seen.has(Feature::Reservations) || spec.options.nodes.is_some());
-        if is_understood {
-            self.0.insert((claim.job, node), claim.clone());
-        }
+    pub(super) fn add(&mut self, node: NodeId, claim: &RoomClaim) {
+        self.0.insert((claim.job, node), claim.clone());
     }
 }
 

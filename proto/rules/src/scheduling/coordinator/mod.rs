@@ -436,7 +436,6 @@ impl Coordinator {
         self.review(now, view, out);
         for group in self.active.iter().copied().collect::<Vec<_>>() {
             self.check_assignments(now, group, view, out);
-            self.groups.get(&group).into_iter().for_each(|state| state.cancel_outdated(group, view, out));
             self.end_queued(now, group, view, out);
         }
         std::mem::take(&mut self.unanswered).into_iter().for_each(|node| out.send(node, Message::Recount(now.at.0)));

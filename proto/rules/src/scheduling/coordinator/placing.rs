@@ -178,7 +178,7 @@ impl Coordinator {
         let state = &self.groups[&group];
         !state.is_unfit(node, now, self.node_came_at)
             && state.queued_for(now, (group, node), view).next().is_some()
-            && view.missing_feature(node, spec).is_none()
+            && !view.needs_upgrade(node, spec)
             && !view.is_booked_against(now.unix_ms, node, (group, spec))
     }
 

@@ -135,7 +135,7 @@ impl Coordinator {
     pub(super) fn access(&self, now: Now, job: &WaitingGroup, node: NodeId, view: &View) -> NodeAccess {
         let (group, spec) = (job.group, job.spec);
         let is_possible = if spec.options.nodes.is_some() {
-            !self.groups[&group].is_unfit(node, now, self.node_came_at) && view.missing_feature(node, spec).is_none()
+            !self.groups[&group].is_unfit(node, now, self.node_came_at) && !view.needs_upgrade(node, spec)
         } else {
             self.may_get(now, node, (group, spec), view) && self.home_of(now, group, view).is_none_or(|it| it == node)
         };

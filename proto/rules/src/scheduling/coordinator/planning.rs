@@ -118,7 +118,6 @@ impl Coordinator {
         self.needs_placement |= kept != self.planning.kept;
         self.planning.kept = kept;
         self.planning.kept_quotas = plan.kept_quotas;
-        // The jobs that start come first, because a worker of 0.5.0 gets only one claim.
         for jobs in plan.jobs.chunk_by(|one, other| one.waiting == other.waiting) {
             let group = &waiting[jobs[0].waiting];
             if self.is_left_to_workers(group, &jobs[0], view) {
@@ -145,7 +144,7 @@ impl Coordinator {
         for job in &plan.jobs {
             let (PlannedRoom::Kept(gap), group) = (&job.room, &waiting[job.waiting]) else { continue };
             if let Some(claim) = self.claim_of(group, job, gap.start_ms, &wanted, view).filter(|_| gap.needs_room) {
-                gap.nodes.iter().for_each(|&node| wanted.add(node, &claim, group.spec, view));
+                gap.nodes.iter().for_each(|&node| wanted.add(node, &claim));
             }
         }
         self.send_claims(now, wanted, view, out);
@@ -192,7 +191,7 @@ impl Coordinator {
                 self.note_busy(id, node, now.at + REFUSED_FOR * view.slowdown);
                 self.planning.is_due = true;
             }
-            wanted.add(node, &claim, group.spec, view);
+            wanted.add(node, &claim);
         }
     }
 

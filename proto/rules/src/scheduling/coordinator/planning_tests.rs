@@ -9,7 +9,6 @@ use proto::cluster::round_message::{Outlook, RoundMessage};
 use proto::history::event::Event;
 use proto::history::record::{AttemptRecord, Record, RecordKey};
 use proto::model::capacity::{Capacity, Gpu};
-use proto::model::feature::Feature;
 use proto::model::job::IndexRanges;
 use proto::model::round::NodeCount;
 
@@ -52,7 +51,7 @@ impl PlanLab {
         let nodes = Vec::from_iter((2..2 + workers).map(node));
         let mut view = view(&nodes);
         let gpus = (0..2).map(|number: u8| Gpu { uuid: number.to_string(), ..Gpu::default() }).collect();
-        let capacity = Capacity { gpus, labels: Feature::labels().collect(), ..capacity(4_000) };
+        let capacity = Capacity { gpus, ..capacity(4_000) };
         view.on_advert(ME, advert(2, &capacity, Accepting::Paused));
         for &node in &nodes {
             view.on_advert(node, advert(2, &capacity, Accepting::Yes));
@@ -126,16 +125,6 @@ fn a_job_gets_its_gpus_as_soon_as_the_worker_has_passed_them_on_and_its_turn_is_
 }
 
 #[test]
-fn a_worker_of_an_earlier_release_gets_one_claim() {
-    let mut lab = PlanLab::new(1);
-    lab.view.nodes.get_mut(&node(2)).unwrap().capacity.labels.remove(Feature::Plan.texts().0);
-    lab.runs(1, wants("eve", 1), 2);
-    lab.submit(2, wants("ada", 2));
-    lab.submit(3, wants("bob", 1));
-    assert_eq!(lab.step(0), [Keep(2, 2)]);
-}
-
-#[test]
 fn a_round_starts_on_as_many_nodes_as_it_may_have_when_all_of_them_are_ready() {
     let mut lab = PlanLab::new(3);
     lab.submit(7, on_nodes(2, 4));
@@ -172,7 +161,7 @@ fn all_ranks_run_at_one_site() {
 #[test]
 fn a_worker_with_preemptible_jobs_is_invited_to_ask_for_the_job() {
     let mut lab = PlanLab::new(1);
-    lab.runs(1, changed(wants("eve", 2), |spec| Feature::Preemption.require(&mut spec.requirement, true)), 2);
+    lab.runs(1, changed(wants("eve", 2), |spec| spec.requirement.flags.is_preemptible = true), 2);
     lab.submit(2, wants("ada", 2));
     assert_eq!(lab.step(0), [Invite(2, 2)]);
     let result = did(|out| lab.coordinator.on_pull(at(5), node(2), group(2), (1, None), &lab.view, out));
@@ -190,12 +179,11 @@ fn a_plan_waits_for_an_older_job_of_another_coordinator_but_only_for_five_second
 #[test]
 fn jobs_without_gpus_leave_the_quota_that_the_plan_keeps_and_are_told_why() {
     let mut lab = PlanLab::new(1);
-    lab.view.nodes.get_mut(&node(2)).unwrap().capacity.labels.remove(Feature::Reservations.texts().0);
     lab.view.policy.apply("quota/vision", Some(r#"{"cpu_milli":2000}"#));
     lab.runs(1, GroupSpec { timeout_s: 3_590, ..wants("eve", 0) }, 2);
     lab.submit(2, changed(wants("bob", 0), |spec| spec.requirement.cpu_milli = 2_000));
     lab.submit(3, GroupSpec { array: IndexRanges::from_range(1, 9), ..wants("ada", 0) });
-    assert_eq!(lab.step(0), []);
+    assert_eq!(lab.step(0), [Keep(2, 2)]);
     did(|out| lab.coordinator.on_pull(at(0), node(2), group(3), (9, None), &lab.view, out));
     assert!(lab.coordinator.assigned().next().is_none());
     lab.view.nodes.get_mut(&ME).unwrap().notes.kept_quotas = lab.coordinator.kept_quotas();

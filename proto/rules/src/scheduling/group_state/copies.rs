@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::cluster::copy_message::{CopyMessage, CopyWork};
-use proto::cluster::message::Accepting;
 use proto::history::record::{AttemptKey, AttemptRecord, JobRecord, JobWork, LEAD_MIN_MS, SUPERSEDED};
 use proto::injected_bug::{InjectedBug, is_injected};
-use proto::model::feature::Feature;
 use proto::model::id::JobId;
 use proto::model::job::JobState;
 use proto::model::time::Now;
@@ -49,7 +47,7 @@ impl GroupState {
         let copies = self.doubted.entry(job.member).or_default();
         let has_rivals =
             reachable.first().is_some_and(|&first| !copies.rivals(first, (record, presumed), view).is_empty());
-        let better = view.saved_work(job).and_then(|work| better_checkpoint(now, work, &reachable, view));
+        let better = view.saved_work(job).and_then(|work| better_checkpoint(now, work, &reachable));
         if !(has_rivals || better.is_some()) || is_injected(InjectedBug::KeepCopies) {
             if record.running().all(|key| view.is_up(key.worker)) {
                 self.doubted.remove(&job.member);
@@ -60,7 +58,7 @@ impl GroupState {
             return;
         }
         copies.ask_at = now.at + ASK_EVERY;
-        let Some(works) = copies.works(now, job, &reachable, record, view, out) else { return };
+        let Some(works) = copies.works(now, job, &reachable, view, out) else { return };
         let saved_ms = better.filter(|(author, _)| view.is_up(author.worker)).map(|(_, saved_ms)| saved_ms);
         let losers = match survivor(&works, record, saved_ms) {
             Some(survivor) => copies.rivals(survivor, (record, presumed), view),
@@ -95,24 +93,15 @@ impl Copies {
         now: Now,
         job: JobId,
         copies: &[AttemptKey],
-        record: &JobRecord,
         view: &View,
         out: &mut Out,
     ) -> Option<Vec<(AttemptKey, CopyWork)>> {
-        let can_answer = |key: &AttemptKey| view.nodes[&key.worker].has(Feature::Outages);
         let work = |key: &AttemptKey| {
-            if can_answer(key) {
-                let &(at, work) = self.answers.get(key)?;
-                return (now.at < at + ANSWER_VALID_FOR * view.slowdown).then_some((*key, work));
-            }
-            // A worker of an earlier release has reported its losses when its start is over.
-            let seen = &view.nodes[&key.worker];
-            let ran_ms = record.attempts[key].started_unix_ms.map_or(0, |start| now.unix_ms.saturating_sub(start));
-            let is_ready = seen.connected && seen.accepting() != Accepting::Starting;
-            is_ready.then_some((*key, CopyWork { ran_ms, restored_unix_ms: 0 }))
+            let &(at, work) = self.answers.get(key)?;
+            (now.at < at + ANSWER_VALID_FOR * view.slowdown).then_some((*key, work))
         };
         let works: Option<Vec<_>> = copies.iter().map(work).collect();
-        for key in copies.iter().filter(|key| works.is_none() && can_answer(key)) {
+        for key in copies.iter().filter(|_| works.is_none()) {
             out.send(key.worker, CopyMessage::Ask(key.id(job)).into());
         }
         works
@@ -124,7 +113,7 @@ fn has_failed(attempt: &AttemptRecord) -> bool {
 }
 
 /// The author and the work of the newest checkpoint, if its attempt has ended and it may be ahead of all `copies`.
-fn better_checkpoint(now: Now, work: JobWork<'_>, copies: &[AttemptKey], view: &View) -> Option<(AttemptKey, u64)> {
+fn better_checkpoint(now: Now, work: JobWork<'_>, copies: &[AttemptKey]) -> Option<(AttemptKey, u64)> {
     let (author, saved_ms) = work.newest().filter(|&(author, _)| work.was_interrupted(author))?;
     let saved_unix_ms = work.job.checkpoints.last_key_value()?.1.saved_unix_ms;
     let is_behind = |key: &AttemptKey| {
@@ -136,7 +125,7 @@ fn better_checkpoint(now: Now, work: JobWork<'_>, copies: &[AttemptKey], view: &
                 && it.finished.as_ref().is_none_or(|end| end.ended_unix_ms > saved_unix_ms)
         });
         let least_ms = work.origin(*key).or(started).map_or(u64::MAX, |origin| now.unix_ms.saturating_sub(origin));
-        saved_ms.saturating_sub(least_ms) > LEAD_MIN_MS && !has_tried && view.nodes[&key.worker].has(Feature::Outages)
+        saved_ms.saturating_sub(least_ms) > LEAD_MIN_MS && !has_tried
     };
     (!copies.is_empty() && copies.iter().all(is_behind)).then_some((author, saved_ms))
 }

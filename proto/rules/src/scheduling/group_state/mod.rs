@@ -5,7 +5,6 @@
 //! cancellations that follow from a record.
 
 mod copies;
-mod outdated;
 mod refusals;
 mod retries;
 mod unreachable;

@@ -78,8 +78,8 @@ fn could_run(now: Now, spec: &GroupSpec, (node, seen): (NodeId, &NodeView), view
         UnmetRequirement::NotAccepting => seen.accepting() == Accepting::Starting,
         _ => false,
     };
-    let is_allowed = seen.advert.is_none()
-        || (view.admits(node, &spec.user, &spec.requirement) && view.missing_feature(node, spec).is_none());
+    let is_allowed =
+        seen.advert.is_none() || (view.admits(node, &spec.user, &spec.requirement) && !view.needs_upgrade(node, spec));
     is_allowed && view.lacks(node, &spec.requirement, &Reservation::default()).iter().all(is_restarting)
 }
 

@@ -105,11 +105,6 @@ impl Pull {
         self.demands.keys().map(|(coordinator, _)| *coordinator).collect()
     }
 
-    /// The announced jobs, with their coordinators.
-    pub(crate) fn demands(&self) -> impl Iterator<Item = (NodeId, &Demand)> {
-        self.demands.iter().map(|((coordinator, _), heard)| (*coordinator, &heard.demand))
-    }
-
     /// Handles an announcement. It replaces the previous one of the same coordinator.
     pub(crate) fn on_demands(&mut self, now: Now, from: NodeId, demands: Vec<Demand>) {
         self.nothing_fits_beside = None;

@@ -2,7 +2,6 @@
 
 use proto::cluster::message::{Accepting, Offer};
 use proto::history::event::Event;
-use proto::model::feature::Feature;
 use proto::model::id::{AttemptId, Member};
 use proto::model::job::Ending;
 
@@ -392,9 +391,8 @@ fn only_a_job_that_does_not_fit_claims_the_room_of_a_preemptible_one() {
     for (cpu_milli, count, is_claim) in [(1_000, 2, false), (3_000, 1, true)] {
         let mut view = view(&[TWO]);
         let own = &mut view.nodes.get_mut(&ME).unwrap().capacity;
-        own.labels.extend(Feature::labels());
         let mut worker = changed(Worker::new(own.clone()), |it| it.set_accepting(Accepting::Yes));
-        let spare = changed(spec(2_000), |it| Feature::Preemption.require(&mut it.requirement, true));
+        let spare = changed(spec(2_000), |it| it.requirement.flags.is_preemptible = true);
         run(&mut worker, &view, at(0), 1, spare.clone());
         worker.pull_mut().on_demands(at(0), TWO, vec![demand(7, 9, cpu_milli)]);
         assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 7, count));

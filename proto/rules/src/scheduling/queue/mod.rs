@@ -142,7 +142,7 @@ pub fn queue(view: &View, now_unix_ms: u64, scan: &QueueScan, inputs: &QueueInpu
     waiting.truncate(scan.limit);
     let mut reserved = BTreeMap::new();
     for (&node, seen) in view.nodes.iter().filter(|(node, _)| view.is_up(**node)) {
-        for room in seen.all_reserved() {
+        for room in &seen.reserved {
             let Some(spec) = shared_spec(view, room.job.group) else { continue };
             reserved.extend(room.gpus.iter().map(|gpu| ((node, gpu.clone()), (room.job, spec.clone()))));
         }

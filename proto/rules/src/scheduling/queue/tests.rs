@@ -6,7 +6,6 @@ use proto::cluster::message::{Accepting, Advert};
 use proto::cluster::reserved::ReservedRoom;
 use proto::history::record::{AttemptRecord, Record, RecordKey};
 use proto::model::capacity::{Capacity, Gpu};
-use proto::model::feature::Feature;
 use proto::model::job::{Dependency, IndexRanges, Trigger};
 use proto::model::round::NodeCount;
 use proto::model::size::ByteSize;
@@ -415,7 +414,7 @@ fn add_random_group(view: &mut View, group: GroupId, rng: &mut StdRng) {
     spec.project = if chance() { "rare" } else { "vision" }.to_owned();
     spec.requirement.cpu_milli += u32::from(chance());
     spec.options.nodes = chance().then_some(NodeCount { min: 2, max: 2 });
-    Feature::Preemption.require(&mut spec.requirement, chance());
+    spec.requirement.flags.is_preemptible = chance();
     spec.array = if chance() { "1-3".parse().unwrap() } else { IndexRanges::default() };
     let on = JobId::only(GroupId::v7(u64::from(chance()) * 1_000_000, [0; 10]));
     spec.after.extend(chance().then_some(Dependency { on, trigger: Trigger::AllSucceeded }));

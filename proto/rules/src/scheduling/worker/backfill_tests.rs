@@ -3,14 +3,13 @@
 use proto::cluster::message::Offer;
 use proto::cluster::round_message::{RoomClaim, RoundMessage};
 use proto::model::capacity::{Gpu, Requirement};
-use proto::model::feature::Feature;
 use proto::model::size::ByteSize;
 use proto::people::{BookedFor, Booking};
 
 use super::*;
 use crate::scheduling::order::NOT_SENIOR;
 use crate::test_support::{
-    ME, TWO, at, attempt, capacity, changed, did, finished, group, job, position, spec, submitted, view,
+    ME, THREE, TWO, at, attempt, capacity, changed, did, finished, group, job, position, spec, submitted, view,
 };
 
 struct Machine {
@@ -32,8 +31,8 @@ fn of(user: &str, gpus: u32, timeout_s: u64) -> GroupSpec {
 impl Machine {
     /// It has eight CPUs, 8 GiB and four GPUs.
     fn new() -> Self {
-        let capacity = Capacity { gpus: gpus(4, 80), labels: Feature::labels().collect(), ..capacity(8_000) };
-        let mut view = view(&[TWO]);
+        let capacity = Capacity { gpus: gpus(4, 80), ..capacity(8_000) };
+        let mut view = view(&[TWO, THREE]);
         view.nodes.get_mut(&ME).unwrap().capacity = capacity.clone();
         let mut worker = Worker::new(capacity);
         worker.set_accepting(Accepting::Yes);
@@ -44,7 +43,8 @@ impl Machine {
         let members = vec![(Member::Only, 1)];
         let checkpoints = BTreeMap::new();
         let offer = Offer { group: group(number), epoch: 1, members, spec, position: position(TWO), checkpoints };
-        did(|out| self.worker.on_offer(at(ms), TWO, offer, &self.view, out));
+        let from = if self.view.spec(group(number)).is_some() { THREE } else { TWO };
+        did(|out| self.worker.on_offer(at(ms), from, offer, &self.view, out));
         did(|out| self.worker.run_next(at(ms), &self.view, out));
         self.worker.holding().any(|(attempt, is_running)| attempt.job == job(number) && is_running)
     }
@@ -54,6 +54,7 @@ impl Machine {
         did(|out| self.worker.on_ended(at(0), end, Vec::new(), out));
     }
 
+    /// The claimed jobs have another coordinator than the others.
     fn claim(&mut self, ms: u64, number: u8, spec: GroupSpec, (since_unix_ms, starts_in_s): (u64, u64)) {
         let claim = RoomClaim {
             job: job(number),
@@ -64,8 +65,8 @@ impl Machine {
             longest_s: None,
             starts_in_s,
         };
-        submitted(&mut self.view, group(number), spec, 1, TWO);
-        did(|out| self.worker.on_round_message(at(ms), TWO, RoundMessage::Keep(Box::new(claim)), &self.view, out));
+        submitted(&mut self.view, group(number), spec, 1, THREE);
+        did(|out| self.worker.on_round_message(at(ms), THREE, RoundMessage::Keep(Box::new(claim)), &self.view, out));
     }
 }
 
@@ -90,8 +91,8 @@ fn a_senior_claim_keeps_its_gpus_from_jobs_that_no_plan_has_chosen_until_its_job
 #[test]
 fn a_claim_does_not_keep_out_the_jobs_of_its_own_plan() {
     let mut machine = Machine::new();
-    machine.view.nodes.get_mut(&TWO).unwrap().capacity.labels.extend(Feature::labels());
     machine.claim(0, 9, of("bob", 4, 0), (0, 0));
+    submitted(&mut machine.view, group(2), of("ada", 1, 0), 1, THREE);
     assert!(machine.starts(0, 2, of("ada", 1, 0)));
 }
 

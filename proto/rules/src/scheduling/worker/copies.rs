@@ -6,7 +6,6 @@ use std::time::Duration;
 use proto::cluster::copy_message::{CopyMessage, CopyWork};
 use proto::history::event::{Event, JobOutcome};
 use proto::history::record::{AttemptKey, JobRecord, JobWork, LEAD_MIN_MS};
-use proto::model::feature::Feature;
 use proto::model::id::{AttemptId, JobId, NodeId};
 use proto::model::job::JobState;
 use proto::model::time::Now;
@@ -106,14 +105,13 @@ impl Worker {
     }
 
     /// Whether only the log ends this attempt. A coordinator that cancels it may not have read of its start yet.
-    pub(crate) fn outlasts_cancel(&self, now: Now, from: NodeId, attempt: AttemptId, view: &View) -> bool {
+    pub(crate) fn outlasts_cancel(&self, now: Now, attempt: AttemptId, view: &View) -> bool {
         self.work_of(now, attempt).is_some_and(|work| work.ran_ms >= millis(WORTH_KEEPING_AFTER))
-            && view.nodes.get(&from).is_some_and(|seen| seen.has(Feature::Outages))
             && !view.has_outcome(attempt.job)
     }
 
-    /// Ends the attempts here that no longer count. A plain loss of other jobs may be the opinion of an earlier
-    /// release that was cut off, and must not end them.
+    /// Ends the attempts here that no longer count. A plain loss of other jobs may be the opinion of a
+    /// coordinator that was cut off, and must not end them.
     pub(super) fn halt_replaced(&mut self, now: Now, job: JobId, record: &JobRecord, view: &View, out: &mut Out) {
         for (key, attempt) in record.rounds().filter(|(key, it)| key.worker == view.me && it.lost.is_some()) {
             let id = key.id(job);

@@ -11,7 +11,6 @@ use proto::cluster::round_message::{Outlook, RoomClaim, RoundMessage};
 use proto::history::record::{Claim, rank};
 use proto::injected_bug::{InjectedBug, is_injected};
 use proto::model::capacity::Requirement;
-use proto::model::feature::Feature;
 use proto::model::gpus::card_of;
 use proto::model::id::{AttemptId, JobId, NodeId};
 use proto::model::job::GroupSpec;
@@ -95,7 +94,6 @@ impl KeptRoom {
     pub(super) fn is_planned_by(&self, planner: NodeId, view: &View) -> bool {
         let present = view.groups.get(&self.claim.job.group).and_then(|live| live.record.claim);
         self.coordinator.is_some_and(|sender| sender == planner || present.is_some_and(|it| it.coordinator == planner))
-            && view.nodes.get(&planner).is_some_and(|seen| seen.has(Feature::Plan))
     }
 
     /// Whether both are for the same job, or for the same class of one coordinator.
@@ -247,7 +245,6 @@ impl Worker {
         } else if is_open && may_displace && fits_without(&self.victims(), &before) {
             Outlook::Yielded
         } else {
-            // Only coordinators of 0.5.0 read these numbers. With them, they let no job backfill.
             Outlook::After(0, 0)
         }
     }

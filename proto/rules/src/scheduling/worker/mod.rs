@@ -317,7 +317,7 @@ impl Worker {
         let providers = providers(coordinator, position.log.author, &slot.spec, view);
         let (mut spec, checkpoint) =
             for_attempt(attempt.job, &slot.spec, slot.definition.as_deref(), &slot.checkpoints, view);
-        if proto::model::feature::Feature::AllCpus.is_required(&spec.requirement) {
+        if spec.requirement.flags.takes_all_cpus {
             spec.requirement.cpu_milli = reservation.cpu_milli;
         }
         Box::new(Run { attempt, spec, reservation, position, providers, checkpoint })

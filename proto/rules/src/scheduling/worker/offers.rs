@@ -5,7 +5,6 @@ use std::sync::Arc;
 use proto::cluster::message::{HELD_MAX, Message, Offer, OfferReply};
 use proto::history::record::{AttemptKey, Claim};
 use proto::model::capacity::{Requirement, Reservation, UnmetRequirement};
-use proto::model::feature::Feature;
 use proto::model::id::{AttemptId, GroupId, JobId, NodeId};
 use proto::model::job::GroupSpec;
 use proto::model::time::Now;
@@ -26,8 +25,7 @@ impl Worker {
         let mut is_wanted_claim = self.pull.has_asked_to_claim(from, &spec);
         let is_asked = self.pull.has_asked_for(from, &spec);
         self.pull.on_reply(from, group);
-        let is_planned = spec.is_planned() && view.nodes.get(&from).is_some_and(|seen| seen.has(Feature::Plan));
-        let open = welcome && self.is_open_for(now, (group, &spec), is_asked || is_planned, view);
+        let open = welcome && self.is_open_for(now, (group, &spec), is_asked || spec.is_planned(), view);
         let (definition, spec) = (Definition::of(&spec).map(Arc::new), Arc::new(spec));
         // The jobs of this offer that fit now. They are in the queue only until the end of this step.
         let mut starting = 0;

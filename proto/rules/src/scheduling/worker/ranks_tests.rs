@@ -4,7 +4,6 @@ use proto::cluster::edits::JobEdit;
 use proto::cluster::message::{Message, Offer};
 use proto::cluster::round_message::{Outlook, RankOrder, RankState, RoomClaim, RoundMessage};
 use proto::history::record::AttemptRecord;
-use proto::model::feature::Feature;
 use proto::model::job::StartFailure;
 use proto::model::round::NodeCount;
 
@@ -75,7 +74,7 @@ fn outlook(number: u8, outlook: Outlook) -> Did {
 }
 
 fn preemptible(cpu_milli: u32) -> GroupSpec {
-    changed(spec(cpu_milli), |spec| Feature::Preemption.require(&mut spec.requirement, true))
+    changed(spec(cpu_milli), |spec| spec.requirement.flags.is_preemptible = true)
 }
 
 impl Machine {
@@ -85,7 +84,7 @@ impl Machine {
         spec.options.round = Some(if own_rank == 0 { vec![ME, TWO] } else { vec![TWO, ME] });
         let mut view = view(&[TWO, THREE]);
         submitted(&mut view, group(7), spec.clone(), 1, THREE);
-        let mut worker = Worker::new(Capacity { labels: Feature::labels().collect(), ..capacity(4_000) });
+        let mut worker = Worker::new(capacity(4_000));
         worker.set_accepting(Accepting::Yes);
         Self { worker, view, spec }
     }
@@ -386,12 +385,13 @@ fn a_worker_that_takes_no_jobs_promises_no_room() {
 }
 
 #[test]
-fn a_younger_claim_waits_unless_it_ends_before_the_older_one_starts() {
+fn a_younger_claim_waits_unless_it_ends_before_that_of_another_plan_starts() {
     for (longest_s, expected) in
         [(None, Outlook::After(0, 0)), (Some(58), Outlook::After(0, 0)), (Some(57), Outlook::Free)]
     {
         let mut machine = Machine::new(0);
-        machine.keep(0, RoomClaim { starts_in_s: 60, ..claim(7, 4_000) });
+        let older = RoomClaim { starts_in_s: 60, ..claim(6, 4_000) };
+        machine.receive(0, TWO, RoundMessage::Keep(Box::new(older)));
         assert_eq!(machine.keep(2_000, RoomClaim { longest_s, ..claim(8, 4_000) }), outlook(8, expected));
     }
 }
@@ -399,10 +399,10 @@ fn a_younger_claim_waits_unless_it_ends_before_the_older_one_starts() {
 #[test]
 fn only_its_coordinator_releases_a_claim() {
     let mut machine = Machine::new(0);
-    machine.keep(0, claim(7, 4_000));
+    machine.receive(0, TWO, RoundMessage::Keep(Box::new(claim(6, 4_000))));
     machine.keep(0, claim(8, 4_000));
-    assert_eq!(machine.receive(1, TWO, RoundMessage::Release(job(7))), Did::NOTHING);
-    assert_eq!(machine.receive(1, THREE, RoundMessage::Release(job(7))), outlook(8, Outlook::Free));
+    assert_eq!(machine.receive(1, THREE, RoundMessage::Release(job(6))), Did::NOTHING);
+    assert_eq!(machine.receive(1, TWO, RoundMessage::Release(job(6))), outlook(8, Outlook::Free));
 }
 
 #[test]

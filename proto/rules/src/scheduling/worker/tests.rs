@@ -803,12 +803,12 @@ fn a_running_job_ignores_a_hold_and_gets_each_new_timeout() {
 #[test]
 fn the_youngest_preemptible_attempt_gives_way_to_a_job_that_the_worker_has_asked_for() {
     let mut view = view(&[TWO]);
-    let current = Capacity { labels: proto::model::feature::Feature::labels().collect(), ..capacity(4_000) };
+    let current = capacity(4_000);
     assert!(view.on_advert(ME, advert(2, &current, Accepting::Yes)));
     let mut worker = open(&view);
     worker.set_capacity(current);
     let (mut willing, urgent) = (spec(1_000), spec(1_000));
-    proto::model::feature::Feature::Preemption.require(&mut willing.requirement, true);
+    willing.requirement.flags.is_preemptible = true;
     for (number, spec) in [(1, &willing), (2, &willing), (3, &spec(2_000))] {
         did(|out| worker.on_offer(at(number.into()), TWO, offer(number, 1, &[1], spec), &view, out));
         did(|out| worker.run_next(at(number.into()), &view, out));

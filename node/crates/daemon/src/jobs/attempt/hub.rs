@@ -7,7 +7,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use api::version::hub::{HubCopy, MAIN};
-use proto::model::feature::Feature;
 use proto::model::job::StartFailure;
 
 use super::layout::attempt_dir;
@@ -20,7 +19,7 @@ const USUAL_VARIABLE: &str = "FNODE_USUAL_HUB_CACHE";
 
 /// Makes the cache from inputs that are already on this node. Returns the variable that names it.
 pub(crate) async fn make_cache(jobs: &Jobs, run: &LocalAttempt) -> Result<Option<(String, String)>, StartFailure> {
-    if !Feature::Hub.is_required(&run.spec.requirement) {
+    if !run.spec.requirement.flags.uses_hub {
         return Ok(None);
     }
     let models = models(jobs, run).await.map_err(|error| StartFailure::System(error.to_string()))?;

@@ -7,7 +7,6 @@ use std::path::Path;
 
 use proto::ending::StopCause;
 use proto::history::record::AttemptRecord;
-use proto::model::feature::Feature;
 use proto::sweep::trial::{FROM_ZERO_HINT, FROM_ZERO_TAG, is_trial};
 use proto::sweep::{TrialPlan, spelling};
 use proto::{AttemptId, GroupSpec, JobRole};
@@ -60,7 +59,7 @@ pub(crate) fn params_line(run: &Run) -> Option<Value> {
 
 /// The content of the parameters file. That of a trial has `Infinity` and `NaN` as Python reads them.
 pub(crate) fn params_text(spec: &GroupSpec) -> Cow<'_, str> {
-    let is_wanted = Feature::ExactValues.is_required(&spec.requirement) && spec.params_json.contains(r#"{"f":"#);
+    let is_wanted = spec.requirement.flags.has_exact_values && spec.params_json.contains(r#"{"f":"#);
     let params = is_wanted.then(|| serde_json::from_str(&spec.params_json).ok()).flatten();
     params.map_or(spec.params_json.as_str().into(), |params: Value| spelling::json(&params).into())
 }

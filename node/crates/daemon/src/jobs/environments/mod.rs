@@ -24,7 +24,6 @@ use exec::environment::{
     BuildSecrets, BuildWishes, EnvironmentRequest, Listed, RecipeKind, Sharing, is_build_variable,
 };
 use futures::future::join_all;
-use proto::model::feature::Feature;
 use proto::model::job::{EnvironmentRule, EnvironmentSpec, StartFailure};
 use proto::{ContentId, NodeId};
 use tokio::sync::Semaphore;
@@ -143,7 +142,7 @@ pub(crate) fn request_of(
     let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::model::blob::os_path(&wanted.path)));
     let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
     let is_layered = wanted.rule != EnvironmentRule::Exact;
-    let is_project = Feature::Projects.is_required(&run.spec.requirement) || run.spec.options.extras.is_some();
+    let is_project = run.spec.requirement.flags.installs_project || run.spec.options.extras.is_some();
     let mut variables = run.spec.env.clone();
     variables.retain(|name, _| is_build_variable(name));
     for (name, value) in run.spec.options.build_env.iter().flatten() {

@@ -14,7 +14,6 @@ use exec::session::{OWN_PROGRAM, SessionFrame, SessionOrder};
 use exec::share::{self, DIRECTORIES, MARKS};
 use futures::future::join_all;
 use net::BulkProtocol;
-use proto::model::feature::Feature;
 use proto::model::job::StartFailure;
 use proto::model::sharing::{SharingMethod, SharingOffer, choose_method, wants_sharing};
 use proto::{AttemptId, JobRole};
@@ -51,7 +50,7 @@ pub(super) fn offer(jobs: &Jobs, attempt: AttemptId) -> Option<SharingOffer> {
 /// Blocks.
 fn examine(jobs: &Jobs, run: &LocalAttempt, is_fixed: bool) -> SharingOffer {
     let (spec, account) = (&run.spec, run.user().map(|user| user.account));
-    let is_step = matches!(spec.role, JobRole::Step { .. }) || Feature::EarlierJobs.is_required(&spec.requirement);
+    let is_step = matches!(spec.role, JobRole::Step { .. }) || spec.options.names_earlier_jobs();
     let finds_inputs = is_fixed || (spec.inputs.is_none() && !is_step);
     let obstacle = if !finds_inputs {
         Some(NO_NAMESPACE.to_owned())

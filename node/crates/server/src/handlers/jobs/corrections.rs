@@ -8,7 +8,6 @@ use daemon::{NodeHandle, unix_ms};
 use proto::corrections::move_event;
 use proto::history::event::Event;
 use proto::history::record::{GroupRecord, JobRecord};
-use proto::model::feature::Feature;
 use proto::{GroupSpec, JobId, JobRole, Member};
 use serde_json::Value;
 
@@ -17,8 +16,8 @@ use crate::auth::rights::{self, Level};
 use crate::describe::Names;
 use crate::error::ApiError;
 use crate::experiments::ExperimentReader;
+use crate::lookup::has_ended;
 use crate::lookup::parts::later_rounds;
-use crate::lookup::{has_ended, older_nodes};
 
 const PARAMS_MAX: usize = 64;
 /// Maximum size of a value as JSON.
@@ -47,11 +46,6 @@ impl CorrectedJob<'_> {
         let Some(submitted) = self.group.submitted.as_ref().filter(|_| is_wanted) else { return Ok((events, texts)) };
         if !has_ended(self.id, self.group, self.record) || !later_rounds(node, self.id)?.is_empty() {
             return Err(self.refusal("has not ended", "wait for its end, or stop it"));
-        }
-        // Such a node would show the old values, and the job to the readers of its old project.
-        let older = older_nodes(node, Feature::Corrections).await?;
-        if !older.is_empty() {
-            return Err(self.refusal("cannot be corrected on all nodes", older.trim_start_matches("; ")));
         }
         if !params.is_empty() {
             let mut old = self.line.command_params.clone();

@@ -9,7 +9,6 @@ use api::options::values::seconds_text;
 use axum::http::Method;
 use daemon::NodeHandle;
 use proto::cluster::edits::{JobEdit, requeue_events};
-use proto::model::feature::Feature;
 use proto::model::job::OnLost;
 use proto::{AttemptId, JobId, Member};
 use rules::cluster::occupants::Occupant;
@@ -19,7 +18,6 @@ use super::stop_user;
 use crate::auth::rights::note_lever;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::lookup::{older_nodes, view};
 use crate::routes::Right::{Admin, AnyUser, JobUser};
 use crate::routes::Route;
 
@@ -34,20 +32,19 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn put_first(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
-    let older = older_nodes(&node, Feature::Reservations).await?;
-    set_first(&node, &id, JobEdit::First(true), &older).await
+    set_first(&node, &id, JobEdit::First(true)).await
 }
 
 async fn undo_first(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
-    set_first(&node, &id, JobEdit::First(false), "").await
+    set_first(&node, &id, JobEdit::First(false)).await
 }
 
-async fn set_first(node: &NodeHandle, id: &str, edit: JobEdit, remark: &str) -> ApiResult<Done> {
+async fn set_first(node: &NodeHandle, id: &str, edit: JobEdit) -> ApiResult<Done> {
     let job = EditedJob::find(node, id).await?;
     job.check_kind()?;
     job.check(edit)?;
     node.write_all(job.events(edit)).await?;
-    let text = format!("job {} {}{remark}", job.id, job.describe(edit));
+    let text = format!("job {} {}", job.id, job.describe(edit));
     note_lever(&text);
     Ok(done("first", To::Job(job.id), text))
 }
@@ -65,7 +62,7 @@ async fn requeue(
             |id: &JobId| *id == it.attempt.job || (id.member == Member::Only && id.group == it.attempt.job.group);
         it.attempt.node_rank() == 0 && job.rounds.iter().any(is_meant)
     });
-    check_requeue(&node, &job, &running, hold).await?;
+    check_requeue(&job, &running, hold)?;
     let mut attempts: BTreeMap<JobId, Vec<AttemptId>> = BTreeMap::new();
     for occupant in &running {
         attempts.entry(occupant.attempt.job).or_default().push(occupant.attempt);
@@ -79,7 +76,7 @@ async fn requeue(
     Ok(done("requeue", To::Job(job.id), text))
 }
 
-async fn check_requeue(node: &NodeHandle, job: &EditedJob, running: &[Occupant], hold: bool) -> Result<(), ApiError> {
+fn check_requeue(job: &EditedJob, running: &[Occupant], hold: bool) -> Result<(), ApiError> {
     let id = job.id;
     let stop = format!("to end it: fnode stop {id}");
     if is_shell(&job.spec.command) {
@@ -99,16 +96,6 @@ async fn check_requeue(node: &NodeHandle, job: &EditedJob, running: &[Occupant],
     }
     if running.is_empty() {
         job.refuse("does not run", format!("to keep it from starting: fnode job hold {id}"))?;
-    }
-    let (view, names) = view(node).await?;
-    let is_older =
-        |it: &&Occupant| view.nodes.get(&it.node).is_some_and(|it| it.advert.is_some() && !it.has(Feature::Levers));
-    if let Some(older) = running.iter().find(is_older) {
-        let name = names.name(older.node);
-        job.refuse(
-            &format!("runs on {name}, which is too old to requeue it"),
-            format!("upgrade {name}; its jobs go on meanwhile"),
-        )?;
     }
     Ok(())
 }

@@ -5,7 +5,6 @@ use api::submit::EditRequest;
 use daemon::{NodeHandle, ViewSnapshot, unix_ms};
 use proto::history::event::Event;
 use proto::model::capacity::{Reservation, UnmetRequirement};
-use proto::model::feature::Feature;
 use proto::people::{AccessError, Ledger};
 use proto::{GroupSpec, Member, NodeId, Requirement};
 use rules::cluster::view::NodeView;
@@ -58,7 +57,7 @@ fn remedy_for_running(job: &EditedJob) -> String {
 }
 
 fn check_job(job: &EditedJob, request: &EditRequest) -> Result<(), ErrorBody> {
-    let has_all = |feature: Feature| feature.is_required(&job.spec.requirement);
+    let flags = job.spec.requirement.flags;
     if job.id.member != Member::Only {
         job.refuse("has the resources of its array", format!("change them for {}", job.id.group))
     } else if job.has_started {
@@ -66,8 +65,8 @@ fn check_job(job: &EditedJob, request: &EditRequest) -> Result<(), ErrorBody> {
     } else if job.group.is_first() && !rights::is_admin() {
         let message = format!("an admin has put job {} first with its present resources", job.id);
         Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask an admin to change them"))
-    } else if (has_all(Feature::AllCpus) && request.cpu_milli.is_some())
-        || (has_all(Feature::AllMemory) && request.memory_bytes.is_some())
+    } else if (flags.takes_all_cpus && request.cpu_milli.is_some())
+        || (flags.takes_all_memory && request.memory_bytes.is_some())
     {
         job.refuse("takes all of its node, by a header of its script", "change the header, and submit it again")
     } else {
