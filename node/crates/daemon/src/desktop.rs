@@ -154,9 +154,6 @@ impl Watcher {
         if !self.has_account {
             policy.push_str("; the owner has no account on this machine");
         }
-        if !self.runner.can_pause() {
-            policy.push_str("; its runner is too old to pause jobs");
-        }
         self.jobs.machine.set_facts([
             (POLICY_FACT, Some(policy)),
             (ACTIVE_FACT, is_present.then(|| self.owners.clone())),

@@ -81,12 +81,6 @@ impl NodeHandle {
             return send_order(self.connect_to_shell(&run).await?, order).await;
         }
         let name = &self.context.name;
-        if !self.runner.has_sessions() {
-            return Err(SessionError::Refused(format!(
-                "the jobs on {name} still run under the runner of an older release, and cannot be entered; \
-                 restart that node when no job runs there"
-            )));
-        }
         if order.may_signal && !order.is_admin && !self.is_apart(run.clone()).await {
             return Err(SessionError::Refused(format!(
                 "the jobs of all users share one account on {name}, so only an admin may use --debug there; leave it out"

@@ -174,6 +174,8 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
     if config.home.backup_scratch().exists() && !config.home.store().exists() {
         return Err(StartError::Restoring(config.home.backup_scratch()));
     }
+    // The release that ran here last must still be able to open the data.
+    runner_launch(&config)?.check_version().await?;
     make_home(&config.home)?;
     let (store, recovered) = Store::open(&config.home.store())?;
     // The store is locked now, so no other process can create an identity in this directory.
@@ -321,13 +323,6 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         context,
     };
     spawn::task(crate::peer_server::serve_bulk(node.clone(), bulk));
-    if node.jobs.accounts().are_used() && !runner.has_rights() {
-        node.jobs.accounts().turn_off();
-        notices.push(
-            "jobs run as root until the runner of the earlier version is stopped; stop it with fnode shutdown --jobs"
-                .to_owned(),
-        );
-    }
     let (done, done_inbox) = mpsc::unbounded_channel();
     let removed = removed_members(&recovered);
     let addrs = node.context.dialable_addrs();

@@ -27,8 +27,8 @@ use tokio::time::sleep;
 use super::link::RunnerLink;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
-    AttemptStatus, BATCH_MAX, EnterOrder, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner,
-    VERSION_WITH_PAUSES, VERSION_WITH_RIGHTS, VERSION_WITH_SESSIONS, VERSION_WITH_TIMEOUTS, Welcome, put_frame,
+    AttemptStatus, BATCH_MAX, EnterOrder, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION,
+    Welcome, put_frame,
 };
 
 /// Maximum number of unsent bytes. The runner always reads, so the limit is only reached if its process is suspended.
@@ -81,7 +81,6 @@ enum ClientState {
 struct Outgoing {
     /// `None` if there is no connection.
     writer: Option<Arc<OwnedWriteHalf>>,
-    version: u16,
     unsent: Vec<u8>,
     /// Whether this connection ends on purpose. If so, do not reconnect.
     is_last: bool,
@@ -94,7 +93,7 @@ impl RunnerHandle {
     /// Any [`RunnerError`] except [`RunnerError::Gone`]. Must be called inside a tokio runtime.
     pub async fn connect_or_spawn(launch: RunnerLaunch) -> Result<(Self, RunnerEvents), RunnerError> {
         let link = launch.open().await?;
-        let outgoing = Outgoing { writer: None, version: link.version, unsent: Vec::new(), is_last: false };
+        let outgoing = Outgoing { writer: None, unsent: Vec::new(), is_last: false };
         let outgoing = Arc::new(Mutex::new(outgoing));
         let mut events = RunnerEvents {
             launch,
@@ -110,7 +109,7 @@ impl RunnerHandle {
     /// Orders the start of attempts, in this order. Events report when they run.
     ///
     /// # Errors
-    /// [`RunnerError::Order`] if an order cannot be sent. No order is sent in this case. Also [`RunnerError::TooOld`],
+    /// [`RunnerError::Order`] if an order cannot be sent. No order is sent in this case. Also
     /// [`RunnerError::Gone`] and [`RunnerError::Full`].
     pub fn start<O: Into<JobOrder>>(&self, orders: Vec<O>) -> Result<(), RunnerError> {
         let orders: Vec<JobOrder> = orders.into_iter().map(Into::into).collect();
@@ -118,53 +117,30 @@ impl RunnerHandle {
             start.check().map_err(|source| RunnerError::Order { attempt: start.attempt, source })?;
         }
         let mut outgoing = lock(&self.outgoing);
-        let has_rights = outgoing.version >= VERSION_WITH_RIGHTS;
-        if !has_rights && orders.iter().any(|order| order.rights.account.is_some()) {
-            return Err(RunnerError::TooOld);
-        }
-        let message = |batch: Vec<JobOrder>| match has_rights {
-            true => ToRunner::StartAs(batch),
-            false => ToRunner::Start(batch.into_iter().map(|order| order.start).collect()),
-        };
         let mut batch = Vec::new();
         let mut size = 0;
         for order in orders {
             let order_size = order.size_max();
             if !batch.is_empty() && size + order_size > BATCH_MAX {
-                outgoing.queue(&message(std::mem::take(&mut batch)))?;
+                outgoing.queue(&ToRunner::StartAs(std::mem::take(&mut batch)))?;
                 size = 0;
             }
             size += order_size;
             batch.push(order);
         }
         if !batch.is_empty() {
-            outgoing.queue(&message(batch))?;
+            outgoing.queue(&ToRunner::StartAs(batch))?;
         }
         outgoing.flush()
-    }
-
-    /// Whether the runner can start jobs as other users. Runners of earlier versions cannot.
-    #[must_use]
-    pub fn has_rights(&self) -> bool {
-        lock(&self.outgoing).version >= VERSION_WITH_RIGHTS
-    }
-
-    /// Whether the runner can pause jobs. Runners of earlier versions cannot.
-    #[must_use]
-    pub fn can_pause(&self) -> bool {
-        lock(&self.outgoing).version >= VERSION_WITH_PAUSES
     }
 
     /// Pauses exactly `attempts`, for at most `lease`. All others continue.
     ///
     /// # Errors
-    /// [`RunnerError::TooOld`], [`RunnerError::Gone`], [`RunnerError::Full`].
+    /// [`RunnerError::Gone`], [`RunnerError::Full`].
     pub fn pause(&self, attempts: &[AttemptId], lease: Duration) -> Result<(), RunnerError> {
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let mut outgoing = lock(&self.outgoing);
-        if outgoing.version < VERSION_WITH_PAUSES {
-            return Err(RunnerError::TooOld);
-        }
         outgoing.queue(&ToRunner::Pause { attempts: attempts.to_vec(), lease_ms })?;
         outgoing.flush()
     }
@@ -172,12 +148,9 @@ impl RunnerHandle {
     /// Replaces the timeout of an attempt whose process runs. It still counts from the start. 0: no limit.
     ///
     /// # Errors
-    /// [`RunnerError::TooOld`], [`RunnerError::Gone`], [`RunnerError::Full`].
+    /// [`RunnerError::Gone`], [`RunnerError::Full`].
     pub fn set_timeout(&self, attempt: AttemptId, timeout_s: u64) -> Result<(), RunnerError> {
         let mut outgoing = lock(&self.outgoing);
-        if outgoing.version < VERSION_WITH_TIMEOUTS {
-            return Err(RunnerError::TooOld);
-        }
         outgoing.queue(&ToRunner::SetTimeout { attempt, timeout_s })?;
         outgoing.flush()
     }
@@ -194,13 +167,7 @@ impl RunnerHandle {
         outgoing.flush()
     }
 
-    /// Whether the runner can start sessions. Runners of earlier versions cannot.
-    #[must_use]
-    pub fn has_sessions(&self) -> bool {
-        lock(&self.outgoing).version >= VERSION_WITH_SESSIONS
-    }
-
-    /// Starts the agent of a session in `attempt`, and returns the connection to it. Requires [`Self::has_sessions`].
+    /// Starts the agent of a session in `attempt`, and returns the connection to it.
     /// It never returns if the runner dies meanwhile.
     ///
     /// # Errors
@@ -310,7 +277,6 @@ impl RunnerEvents {
         {
             let mut outgoing = lock(&self.outgoing);
             outgoing.writer = Some(Arc::clone(&link.writer));
-            outgoing.version = link.version;
             outgoing.unsent.clear();
         }
         let (runner, attempts, early) = link.introduction();
@@ -364,7 +330,7 @@ impl Outgoing {
         if self.unsent.len() > UNSENT_MAX {
             return Err(RunnerError::Full);
         }
-        Ok(put_frame(&mut self.unsent, self.version, message)?)
+        Ok(put_frame(&mut self.unsent, VERSION, message)?)
     }
 
     /// Writes as much as possible without blocking. [`flush`] writes the rest.

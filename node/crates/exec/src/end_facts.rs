@@ -40,7 +40,7 @@ pub fn read(dir: &Path) -> Vec<EndFact> {
     bytes.split(|&byte| byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect()
 }
 
-/// Like [`read`], for an attempt that an earlier release may have started.
+/// Like [`read`], for an attempt that may have ended under an earlier release.
 #[must_use]
 pub fn read_adopted(dir: &Path) -> Vec<EndFact> {
     let marked = OLD_REQUESTS.into_iter().filter(|(name, _)| dir.join(name).is_file());

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::protocol::{
-    AttemptStatus, Event, FRAME_MAX, HANDSHAKE, HANDSHAKE_MAX, Hello, ProtocolError, ToDaemon, ToRunner, VERSION_MAX,
-    VERSION_MIN, Welcome, decode_handshake, decode_to_daemon, put_frame, take_frame,
+    AttemptStatus, Event, FRAME_MAX, HANDSHAKE, HANDSHAKE_MAX, Hello, ProtocolError, ToDaemon, ToRunner, VERSION,
+    Welcome, decode_handshake, decode_message, put_frame, take_frame,
 };
 use super::runner::{EXIT_OTHER_RUNNER, READY, RunnerFiles};
 
@@ -54,16 +54,12 @@ pub enum RunnerError {
     Io { socket: PathBuf, source: io::Error },
     /// The runner is too old or too new.
     #[error(
-        "the runner is fnode {build} and supports versions {min} to {max}, this daemon {VERSION_MIN} to {VERSION_MAX}; \
-         use fnode {build} until its jobs have ended"
+        "jobs that fnode {build} has started still run here, and this release cannot take them over; \
+         until they have ended, use the release that ran here last, or end them with its fnode shutdown --jobs"
     )]
     Version {
         /// The program version of the runner.
         build: String,
-        /// Oldest protocol version that it supports.
-        min: u16,
-        /// Newest protocol version that it supports.
-        max: u16,
     },
     /// The runner sent an invalid message.
     #[error("the runner sent an invalid message: {0}")]
@@ -71,11 +67,6 @@ pub enum RunnerError {
     /// The order does not fit in a frame, or contains a path that is not UTF-8.
     #[error("cannot send the order for attempt {attempt}: {source}")]
     Order { attempt: AttemptId, source: ProtocolError },
-    /// The runner was started by an earlier version, which can only start jobs as its own user.
-    #[error(
-        "the runner is older than this daemon and cannot start jobs as other users; it will be replaced when it is idle"
-    )]
-    TooOld,
     /// The call needs a connection, but there is none.
     #[error("there is no connection to the runner")]
     Gone,
@@ -88,8 +79,6 @@ pub enum RunnerError {
 pub(super) struct RunnerLink {
     reader: OwnedReadHalf,
     pub(super) writer: Arc<OwnedWriteHalf>,
-    /// The agreed protocol version.
-    pub(super) version: u16,
     inbox: Vec<u8>,
     socket: PathBuf,
     welcome: Welcome,
@@ -132,6 +121,23 @@ impl RunnerLaunch {
                 }
                 sleep(HANDOVER_PAUSE).await;
             }
+        }
+    }
+
+    /// Fails if a runner of another version listens. It does not disturb a daemon that is connected to it.
+    ///
+    /// # Errors
+    /// [`RunnerError::Version`]. Any other trouble with the runner shows when the daemon connects.
+    pub async fn check_version(&self) -> Result<(), RunnerError> {
+        let Ok(mut stream) = self.connect().await else { return Ok(()) };
+        // No runner has this version, so each one only answers with its own.
+        let probe = Hello { version_min: 0, version_max: 0, ..Hello::ours() };
+        let socket = self.files.socket();
+        match timeout(HANDSHAKE_TIME, greet(&mut stream, &probe, &mut Vec::new(), &socket)).await {
+            Ok(Ok(welcome)) if !(welcome.version_min..=welcome.version_max).contains(&VERSION) => {
+                Err(RunnerError::Version { build: welcome.build })
+            }
+            _ => Ok(()),
         }
     }
 
@@ -179,35 +185,43 @@ impl RunnerLaunch {
     }
 }
 
-impl RunnerLink {
-    async fn shake_hands(stream: UnixStream, socket: PathBuf) -> Result<Self, RunnerError> {
-        let (mut reader, mut writer) = stream.into_split();
-        let failed = |source| RunnerError::Io { socket: socket.clone(), source };
-        let mut bytes = Vec::new();
-        put_frame(&mut bytes, HANDSHAKE, &Hello::ours())?;
-        writer.write_all(&bytes).await.map_err(failed)?;
-        let mut inbox = Vec::new();
-        let welcome: Welcome = loop {
-            if let Some(frame) = take_frame(&inbox, HANDSHAKE_MAX)? {
-                let welcome = decode_handshake(frame)?;
-                let used = frame.used;
-                inbox.drain(..used);
-                break welcome;
-            }
-            if reader.read_buf(&mut inbox).await.map_err(failed)? == 0 {
-                return Err(failed(io::ErrorKind::UnexpectedEof.into()));
-            }
-        };
-        let (min, max) = (welcome.version_min, welcome.version_max);
-        if !(VERSION_MIN..=VERSION_MAX).contains(&welcome.version) {
-            return Err(RunnerError::Version { build: welcome.build, min, max });
+/// Sends `hello`, and returns the answer. The bytes that follow it stay in `inbox`.
+async fn greet(
+    stream: &mut UnixStream,
+    hello: &Hello,
+    inbox: &mut Vec<u8>,
+    socket: &Path,
+) -> Result<Welcome, RunnerError> {
+    let failed = |source| RunnerError::Io { socket: socket.to_owned(), source };
+    let mut bytes = Vec::new();
+    put_frame(&mut bytes, HANDSHAKE, hello)?;
+    stream.write_all(&bytes).await.map_err(failed)?;
+    loop {
+        if let Some(frame) = take_frame(inbox, HANDSHAKE_MAX)? {
+            let welcome = decode_handshake(frame)?;
+            let used = frame.used;
+            inbox.drain(..used);
+            return Ok(welcome);
         }
-        let version = welcome.version;
+        if stream.read_buf(inbox).await.map_err(failed)? == 0 {
+            return Err(failed(io::ErrorKind::UnexpectedEof.into()));
+        }
+    }
+}
+
+impl RunnerLink {
+    async fn shake_hands(mut stream: UnixStream, socket: PathBuf) -> Result<Self, RunnerError> {
+        let mut inbox = Vec::new();
+        let welcome = greet(&mut stream, &Hello::ours(), &mut inbox, &socket).await?;
+        if welcome.version != VERSION {
+            return Err(RunnerError::Version { build: welcome.build });
+        }
         let mut bytes = Vec::new();
-        put_frame(&mut bytes, version, &ToRunner::List)?;
-        writer.write_all(&bytes).await.map_err(failed)?;
+        put_frame(&mut bytes, VERSION, &ToRunner::List)?;
+        stream.write_all(&bytes).await.map_err(|source| RunnerError::Io { socket: socket.clone(), source })?;
+        let (reader, writer) = stream.into_split();
         let (writer, attempts, early) = (Arc::new(writer), Vec::new(), Vec::new());
-        let mut link = Self { reader, writer, version, inbox, socket, welcome, attempts, early };
+        let mut link = Self { reader, writer, inbox, socket, welcome, attempts, early };
         link.receive_list().await?;
         Ok(link)
     }
@@ -257,7 +271,7 @@ impl RunnerLink {
     fn take_messages(&mut self) -> Result<Vec<ToDaemon>, RunnerError> {
         let (mut messages, mut used) = (Vec::new(), 0);
         while let Some(frame) = take_frame(&self.inbox[used..], FRAME_MAX)? {
-            messages.push(decode_to_daemon(frame, self.version)?);
+            messages.push(decode_message(frame)?);
             used += frame.used;
         }
         self.inbox.drain(..used);

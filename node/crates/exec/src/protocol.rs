@@ -4,12 +4,10 @@
 //! body uses bincode's standard configuration.
 //!
 //! The first frame of each side has version 0. Its layout ([`Hello`], [`Welcome`]) never changes, so any two builds can
-//! agree on a common version. All other messages use the agreed version, and a change of their layout needs a new
-//! version.
+//! tell whether they have a version in common. All other messages have [`VERSION`]. The runner is only replaced when it
+//! is idle, so a release must speak the version of the one before it.
 //!
-//! The previous layout stays here as `mod v1` and in the `match version` of the two `decode_…` functions. This is
-//! necessary because the runner is only replaced when it is idle, so a new daemon can meet an old runner. Used by
-//! `exec::client` and `exec::runner`. This file does no I/O.
+//! Used by `exec::client` and `exec::runner`. This file does no I/O.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,20 +20,8 @@ use serde::{Deserialize, Serialize};
 
 /// Version of the frames that carry [`Hello`] and [`Welcome`].
 pub const HANDSHAKE: u16 = 0;
-/// Oldest version of all other messages that this build supports.
-pub const VERSION_MIN: u16 = 1;
-/// Newest version of all other messages that this build supports.
-pub const VERSION_MAX: u16 = 6;
-/// First version in which the runner can start jobs as other users ([`ToRunner::StartAs`]).
-pub const VERSION_WITH_RIGHTS: u16 = 2;
-/// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
-pub const VERSION_WITH_PAUSES: u16 = 3;
-/// First version in which the timeout of a running attempt can be changed ([`ToRunner::SetTimeout`]).
-pub const VERSION_WITH_TIMEOUTS: u16 = 5;
-/// First version in which the runner can start a further process in an attempt ([`ToRunner::Enter`]).
-pub const VERSION_WITH_SESSIONS: u16 = 5;
-/// First version in which the runner reports an exit before it knows the ending ([`Event::ExitedInDoubt`]).
-pub const VERSION_WITH_DOUBTS: u16 = 6;
+/// Version of all other messages.
+pub const VERSION: u16 = 6;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
 pub const FRAME_MAX: usize = 8 << 20;
@@ -108,8 +94,7 @@ pub struct ProcessId {
 /// A message from the daemon to its runner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToRunner {
-    /// Starts these attempts in this order. An attempt that the runner already knows is not started again. Instead, its
-    /// last [`Event`] is repeated.
+    /// Ignored, like [`ToRunner::Withdraw`].
     Start(Vec<StartOrder>),
     /// Stops an attempt. Sends SIGTERM to its whole process tree, and SIGKILL after the grace period.
     Stop {
@@ -125,10 +110,10 @@ pub enum ToRunner {
     Shutdown(ShutdownWhen),
     /// The daemon exits on purpose, so the runner must not start it again.
     Goodbye,
-    /// Like [`ToRunner::Start`], with the rights of each attempt. Available since version 2, which has no other
-    /// changes.
+    /// Starts these attempts in this order. An attempt that the runner already knows is not started again. Instead, its
+    /// last [`Event`] is repeated.
     StartAs(Vec<JobOrder>),
-    /// Pauses exactly these attempts, and continues all others. Available since version 3, which has no other changes.
+    /// Pauses exactly these attempts, and continues all others.
     Pause {
         attempts: Vec<AttemptId>,
         /// They continue after this time, unless the order is repeated.
@@ -136,9 +121,9 @@ pub enum ToRunner {
     },
     /// Ignored. It keeps the numbers of the later variants.
     Withdraw(AttemptId),
-    /// Replaces [`StartOrder::timeout_s`] of an attempt whose process runs. Available since version 5.
+    /// Replaces [`StartOrder::timeout_s`] of an attempt whose process runs.
     SetTimeout { attempt: AttemptId, timeout_s: u64 },
-    /// Starts the agent of a session in a running attempt. Available since version 5.
+    /// Starts the agent of a session in a running attempt.
     Enter(EnterOrder),
 }
 
@@ -227,7 +212,7 @@ pub struct StartOrder {
     pub timeout_s: u64,
     /// Time between SIGTERM and SIGKILL at a timeout or shutdown, in milliseconds.
     pub grace_ms: u64,
-    /// Unused, like `after`. Runners of 0.3.0 and 0.4.0 expect both fields.
+    /// Unused, like `after`. Both are part of the layout.
     pub cleanup_dir: Option<PathBuf>,
     pub after: Option<AttemptId>,
 }
@@ -264,7 +249,6 @@ pub enum Event {
     /// The daemon asked to stop an attempt that this runner does not know.
     Unknown(AttemptId),
     /// All processes have exited, the main one with code 0, but perhaps because of a shutdown. [`Event::Ended`] follows.
-    /// Available since version 6, which has no other changes.
     ExitedInDoubt(AttemptId),
 }
 
@@ -294,7 +278,7 @@ pub struct Ended {
 /// The current state of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AttemptStatus {
-    /// The attempt waits for [`StartOrder::after`].
+    /// The attempt has not started yet.
     Waiting(AttemptId),
     /// The attempt runs, or is being stopped.
     Running(Started),
@@ -342,14 +326,13 @@ impl Hello {
     /// The message of this build.
     #[must_use]
     pub fn ours() -> Self {
-        Self { version_min: VERSION_MIN, version_max: VERSION_MAX, build: env!("CARGO_PKG_VERSION").to_owned() }
+        Self { version_min: VERSION, version_max: VERSION, build: env!("CARGO_PKG_VERSION").to_owned() }
     }
 
-    /// The newest version that both this build and the other side support. `None` if there is none.
+    /// Whether the other side supports [`VERSION`].
     #[must_use]
-    pub fn agree(&self) -> Option<u16> {
-        let version = self.version_max.min(VERSION_MAX);
-        (version >= self.version_min.max(VERSION_MIN)).then_some(version)
+    pub fn is_supported(&self) -> bool {
+        (self.version_min..=self.version_max).contains(&VERSION)
     }
 }
 
@@ -447,35 +430,20 @@ pub fn decode_handshake<T: DeserializeOwned>(frame: BufferedFrame<'_>) -> Result
     decode(frame.body)
 }
 
-/// Decodes a message from the daemon, in the agreed version.
+/// Decodes a message that follows the handshake.
 ///
 /// # Errors
 /// [`ProtocolError::Version`] and [`ProtocolError::Body`].
-pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
-    check_version(frame, agreed)?;
-    match frame.version {
-        1..=VERSION_MAX => decode(frame.body),
-        found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
-    }
-}
-
-/// Decodes a message from the runner, in the agreed version.
-///
-/// # Errors
-/// [`ProtocolError::Version`] and [`ProtocolError::Body`].
-pub fn decode_to_daemon(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
-    check_version(frame, agreed)?;
-    match frame.version {
-        1..=VERSION_MAX => decode(frame.body),
-        found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
-    }
+pub fn decode_message<T: DeserializeOwned>(frame: BufferedFrame<'_>) -> Result<T, ProtocolError> {
+    check_version(frame, VERSION)?;
+    decode(frame.body)
 }
 
 fn check_version(frame: BufferedFrame<'_>, wanted: u16) -> Result<(), ProtocolError> {
     if frame.version == wanted { Ok(()) } else { Err(ProtocolError::Version { found: frame.version, wanted }) }
 }
 
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ProtocolError> {
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ProtocolError> {
     proto::model::codec::decode_body(body).map_err(|_| ProtocolError::Body)
 }
 
@@ -520,12 +488,12 @@ mod tests {
         ];
         let mut buffer = Vec::new();
         for message in &messages {
-            put_frame(&mut buffer, 1, message).expect("fits");
+            put_frame(&mut buffer, VERSION, message).expect("fits");
         }
         let mut rest = buffer.as_slice();
         for message in &messages {
             let frame = take_frame(rest, FRAME_MAX).expect("valid").expect("complete");
-            assert_eq!(&decode_to_runner(frame, 1).expect("valid"), message);
+            assert_eq!(&decode_message::<ToRunner>(frame).expect("valid"), message);
             rest = &rest[frame.used..];
         }
         assert!(rest.is_empty());
@@ -551,12 +519,10 @@ mod tests {
     }
 
     #[test]
-    fn two_builds_agree_on_the_newest_shared_version() {
-        let hello = |version_min, version_max| Hello { version_min, version_max, build: String::new() };
-        assert_eq!(Hello::ours().agree(), Some(VERSION_MAX));
-        assert_eq!(hello(VERSION_MIN, 99).agree(), Some(VERSION_MAX));
-        assert_eq!(hello(VERSION_MAX + 1, 99).agree(), None);
-        assert_eq!(hello(0, VERSION_MIN - 1).agree(), None);
+    fn only_a_daemon_with_this_version_is_supported() {
+        let hello = |(version_min, version_max)| Hello { version_min, version_max, build: String::new() };
+        let ranges = [(1, VERSION), (VERSION, 99), (VERSION + 1, 99), (1, VERSION - 1)];
+        assert_eq!(ranges.map(|range| hello(range).is_supported()), [true, true, false, false]);
     }
 
     #[test]
@@ -568,12 +534,13 @@ mod tests {
             take_frame(b"GET / HTTP/1.1", HANDSHAKE_MAX),
             Err(ProtocolError::TooLong { len: 0x2054_4547, max: HANDSHAKE_MAX })
         );
-        let body = |body| BufferedFrame { version: 1, body, used: 0 };
+        let body = |body| BufferedFrame { version: VERSION, body, used: 0 };
         // A vector that claims to have 2^32 orders, an unknown message, and one byte too many.
         for bytes in [&[0, 253, 0, 0, 0, 0, 1, 0, 0, 0][..], &[77], &[2, 0]] {
-            assert_eq!(decode_to_runner(body(bytes), 1), Err(ProtocolError::Body));
+            assert_eq!(decode_message::<ToRunner>(body(bytes)), Err(ProtocolError::Body));
         }
-        assert_eq!(decode_to_runner(body(&[2]), 2), Err(ProtocolError::Version { found: 1, wanted: 2 }));
+        let older = BufferedFrame { version: 5, ..body(&[2]) };
+        assert_eq!(decode_message::<ToRunner>(older), Err(ProtocolError::Version { found: 5, wanted: VERSION }));
     }
 
     #[test]
@@ -677,11 +644,11 @@ mod tests {
     #[test]
     fn hostile_bytes_in_place_of_any_frame_are_harmless() {
         for message in to_runner() {
-            let takes = |bytes: &[u8]| whole(bytes).is_some_and(|frame| decode_to_runner(frame, 1).is_ok());
+            let takes = |bytes: &[u8]| whole(bytes).is_some_and(|frame| decode::<ToRunner>(frame.body).is_ok());
             attack("ToRunner", &framed(&message), takes);
         }
         for message in to_daemon() {
-            let takes = |bytes: &[u8]| whole(bytes).is_some_and(|frame| decode_to_daemon(frame, 1).is_ok());
+            let takes = |bytes: &[u8]| whole(bytes).is_some_and(|frame| decode::<ToDaemon>(frame.body).is_ok());
             attack("ToDaemon", &framed(&message), takes);
         }
         let (hello, welcome) = handshake();

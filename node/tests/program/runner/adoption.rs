@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 
 use exec::client::{RunnerError, RunnerHandle};
 use exec::process::{exists, kill_orphans, signal};
-use exec::protocol::{AttemptStatus, HANDSHAKE, Hello, Output, ShutdownWhen, VERSION_MAX, put_frame};
+use exec::protocol::{AttemptStatus, HANDSHAKE, Hello, Output, ShutdownWhen, VERSION, put_frame};
 use proto::model::job::{Ending, LostReason};
 use rustix::process::Signal;
 
@@ -108,7 +108,7 @@ async fn an_invalid_frame_only_closes_the_connection() {
     drop(daemon);
     let mut bytes = Vec::new();
     put_frame(&mut bytes, HANDSHAKE, &Hello::ours()).expect("fits");
-    put_frame(&mut bytes, VERSION_MAX, &"nonsense").expect("fits");
+    put_frame(&mut bytes, VERSION, &"nonsense").expect("fits");
     let mut stream = UnixStream::connect(fixture.files().socket()).expect("connects");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
     stream.write_all(&bytes).expect("written");

@@ -10,7 +10,6 @@ use std::ffi::{CStr, CString};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -63,8 +62,6 @@ pub(crate) struct User {
 pub(crate) struct Accounts {
     rule: JobUsers,
     strangers: (u32, u32),
-    /// Whether jobs run as the node's user in spite of `rule`.
-    is_off: AtomicBool,
     known: Mutex<BTreeMap<String, (Instant, Option<User>)>>,
 }
 
@@ -73,18 +70,12 @@ impl Accounts {
         let rule = if rustix::process::geteuid().is_root() { rule } else { JobUsers::Node };
         let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
         let strangers = if maps(&map, STRANGERS_MIN) { (STRANGERS_MIN, STRANGERS) } else { (FEW_MIN, FEW) };
-        Self { rule, strangers, is_off: AtomicBool::new(false), known: Mutex::default() }
+        Self { rule, strangers, known: Mutex::default() }
     }
 
     /// Whether jobs run as other users than the node.
     pub(crate) fn are_used(&self) -> bool {
-        self.rule != JobUsers::Node && !self.is_off.load(Ordering::Relaxed)
-    }
-
-    /// Makes all jobs run as the node's user. Needed while the runner is from an earlier version, which cannot start
-    /// jobs as other users. It is replaced when its jobs have ended.
-    pub(crate) fn turn_off(&self) {
-        self.is_off.store(true, Ordering::Relaxed);
+        self.rule != JobUsers::Node
     }
 
     /// Whether jobs of `name` run as another user than the node, by the last lookup. It does not block.

@@ -108,7 +108,7 @@ fn with_stored_facts(jobs: &Jobs, run: &LocalAttempt, mut seen: Observations) ->
     let request = |cause, unix_ms| EndFact::Requested(EndRequest { cause, signal: Some(SIGTERM), unix_ms });
     seen.facts.extend(end_facts::read(&attempt_dir(home, run.attempt)));
     seen.facts.extend(leaving_since(home).map(|since| request(StopCause::Shutdown, since)));
-    // The runner may be of an earlier release, the disk may be full, or another rank may have timed out first.
+    // The disk may be full, or another rank may have timed out first.
     let timeout_s = jobs.timeout_s(run);
     if timeout_s > 0
         && !seen.has(StopCause::Timeout)

@@ -22,8 +22,8 @@ pub(super) struct Connection {
     outbox: Vec<u8>,
     /// Number of bytes in `outbox` that are already written.
     sent: usize,
-    /// The agreed protocol version. `None` before the handshake.
-    pub(super) version: Option<u16>,
+    /// Whether the handshake is complete.
+    pub(super) has_agreed: bool,
 }
 
 /// Reasons why a connection ended.
@@ -43,7 +43,7 @@ impl Connection {
     /// Wraps a newly accepted connection.
     pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
-        Ok(Self { stream, inbox: Vec::new(), outbox: Vec::new(), sent: 0, version: None })
+        Ok(Self { stream, inbox: Vec::new(), outbox: Vec::new(), sent: 0, has_agreed: false })
     }
 
     /// Whether there are unsent bytes.
@@ -65,14 +65,14 @@ impl Connection {
     /// Passes every complete frame to `take`, oldest first. Stops at the first error.
     pub(super) fn frames<T>(
         &mut self,
-        mut take: impl FnMut(BufferedFrame<'_>, Option<u16>) -> Result<T, ProtocolError>,
+        mut take: impl FnMut(BufferedFrame<'_>) -> Result<T, ProtocolError>,
     ) -> Result<Vec<T>, ConnectionError> {
-        let max = if self.version.is_some() { FRAME_MAX } else { HANDSHAKE_MAX };
+        let max = if self.has_agreed { FRAME_MAX } else { HANDSHAKE_MAX };
         let (mut messages, mut used) = (Vec::new(), 0);
         while let Some(frame) = take_frame(&self.inbox[used..], max)? {
-            messages.push(take(frame, self.version)?);
+            messages.push(take(frame)?);
             used += frame.used;
-            if self.version.is_none() {
+            if !self.has_agreed {
                 // Frames after the handshake use another layout. They are decoded in the next turn of the event loop.
                 break;
             }

@@ -7,13 +7,11 @@ use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
 use crate::protocol::{AttemptStatus, Ended, FRAME_MAX, ITEMS_MAX, ToDaemon};
-use crate::protocol::{decode_to_daemon, put_frame, take_frame};
+use crate::protocol::{VERSION, decode, put_frame, take_frame};
 
 /// Maximum file size in bytes. The number of endings is limited by `attempts::ENDED_MAX`, so a runner never writes a
 /// larger file.
 const FILE_MAX: u64 = 256 << 20;
-/// Later versions have the same layout of endings, but the runner of an earlier release would refuse their number.
-const FILE_VERSION: u16 = 5;
 
 /// Writes `endings` durably to `path`. Removes the file if there are none.
 pub(super) fn save<'a>(path: &Path, endings: impl Iterator<Item = &'a Ended>) -> io::Result<()> {
@@ -24,7 +22,7 @@ pub(super) fn save<'a>(path: &Path, endings: impl Iterator<Item = &'a Ended>) ->
     let mut bytes = Vec::new();
     for chunk in statuses.chunks(ITEMS_MAX) {
         let message = ToDaemon::Listed { attempts: chunk.to_vec(), more: false };
-        put_frame(&mut bytes, FILE_VERSION, &message).map_err(|error| io::Error::other(error.to_string()))?;
+        put_frame(&mut bytes, VERSION, &message).map_err(|error| io::Error::other(error.to_string()))?;
     }
     let aside = path.with_extension("new");
     let mut file = File::create(&aside)?;
@@ -48,8 +46,8 @@ pub(super) fn load(path: &Path) -> io::Result<Vec<Ended>> {
     let mut endings = Vec::new();
     let mut rest = bytes.as_slice();
     while let Ok(Some(frame)) = take_frame(rest, FRAME_MAX) {
-        // Each frame contains its version, so files of older versions can be read.
-        let Ok(ToDaemon::Listed { attempts, .. }) = decode_to_daemon(frame, frame.version) else { break };
+        // All versions have the same layout of endings.
+        let Ok(ToDaemon::Listed { attempts, .. }) = decode(frame.body) else { break };
         endings.extend(attempts.into_iter().filter_map(|status| match status {
             AttemptStatus::Ended(ended) => Some(ended),
             AttemptStatus::Waiting(_) | AttemptStatus::Running(_) => None,

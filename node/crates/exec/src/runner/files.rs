@@ -89,7 +89,7 @@ impl RunnerFiles {
         self.directory.join("endings")
     }
 
-    /// Whether `runner` can mount the directories of jobs at their fixed path. Earlier versions leave no such note.
+    /// Whether `runner` can mount the directories of jobs at their fixed path.
     #[must_use]
     pub fn has_fixed_path(&self, runner: ProcessId) -> bool {
         let (path, text) = self.fixed_path_note(runner);

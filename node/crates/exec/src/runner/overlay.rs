@@ -28,7 +28,7 @@ pub struct JobView {
 }
 
 impl JobView {
-    /// `None` if `runner`, whose directory is `dir`, has no such view, or is of an earlier release.
+    /// `None` if `runner`, whose directory is `dir`, has no such view.
     #[must_use]
     pub fn open(dir: &Path, runner: ProcessId, is_for_others: bool) -> Option<Self> {
         let text = fs::read_to_string(dir.join(VIEWS_FILE)).ok()?;

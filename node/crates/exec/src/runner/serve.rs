@@ -16,8 +16,8 @@ use super::log::note;
 use super::respawn::DaemonCommand;
 use super::sys::Signals;
 use crate::protocol::{
-    Event, HANDSHAKE, Hello, ITEMS_MAX, ProtocolError, ShutdownWhen, ToDaemon, ToRunner, VERSION_MAX, VERSION_MIN,
-    VERSION_WITH_DOUBTS, Welcome, decode_handshake, decode_to_runner,
+    Event, HANDSHAKE, Hello, ITEMS_MAX, ProtocolError, ShutdownWhen, ToDaemon, ToRunner, VERSION, Welcome,
+    decode_handshake, decode_message,
 };
 
 /// Maximum number of connections without a handshake. When there are more, the oldest is closed.
@@ -205,7 +205,7 @@ impl RunnerServer {
         self.pending.retain_mut(|candidate| {
             let is_ready = ready.get(at).copied().unwrap_or(false);
             at += 1;
-            if !is_ready || candidate.version.is_some() {
+            if !is_ready || candidate.has_agreed {
                 return true;
             }
             match shake_hands(candidate, &self.record) {
@@ -221,9 +221,9 @@ impl RunnerServer {
                 }
             }
         });
-        let Some(at) = self.pending.iter().rposition(|candidate| candidate.version.is_some()) else { return };
+        let Some(at) = self.pending.iter().rposition(|candidate| candidate.has_agreed) else { return };
         let connection = self.pending.remove(at);
-        self.pending.retain(|candidate| candidate.version.is_none());
+        self.pending.retain(|candidate| !candidate.has_agreed);
         note(format_args!("daemon {} is connected", welcomed.unwrap_or_default()));
         // Remaining messages of the old connection are ignored, because the new daemon requests the complete list.
         self.connection = Some(connection);
@@ -238,10 +238,7 @@ impl RunnerServer {
         let Some(connection) = &mut self.connection else { return };
         let result = connection.flush().and_then(|()| connection.receive());
         // Messages that arrived before the connection ended are still executed.
-        let messages = connection.frames(|frame, version| match version {
-            Some(version) => decode_to_runner(frame, version),
-            None => Err(ProtocolError::Body),
-        });
+        let messages = connection.frames(decode_message);
         let outcome = messages
             .and_then(|messages| messages.into_iter().try_for_each(|message| self.execute(message, now)))
             .and(result);
@@ -252,13 +249,12 @@ impl RunnerServer {
 
     fn execute(&mut self, message: ToRunner, now: Instant) -> Result<(), ConnectionError> {
         match message {
-            ToRunner::Start(orders) => orders.into_iter().for_each(|order| self.attempts.start(order.into(), now)),
             ToRunner::StartAs(orders) => orders.into_iter().for_each(|order| self.attempts.start(order, now)),
             ToRunner::Stop { attempt, grace_ms } => self.attempts.stop(attempt, Duration::from_millis(grace_ms), now),
             ToRunner::Pause { attempts, lease_ms } => {
                 self.attempts.pause(&attempts, Duration::from_millis(lease_ms), now);
             }
-            ToRunner::Withdraw(_) => {}
+            ToRunner::Start(_) | ToRunner::Withdraw(_) => {}
             ToRunner::SetTimeout { attempt, timeout_s } => {
                 self.attempts.set_timeout(attempt, Duration::from_secs(timeout_s));
             }
@@ -288,15 +284,14 @@ impl RunnerServer {
 
     fn send_list(&mut self) -> Result<(), ConnectionError> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
-        let version = connection.version.unwrap_or(VERSION_MAX);
         let list = self.attempts.list();
         let mut chunks = list.chunks(ITEMS_MAX).peekable();
         if chunks.peek().is_none() {
-            return connection.send(version, &ToDaemon::Listed { attempts: Vec::new(), more: false });
+            return connection.send(VERSION, &ToDaemon::Listed { attempts: Vec::new(), more: false });
         }
         while let Some(chunk) = chunks.next() {
             let more = chunks.peek().is_some();
-            connection.send(version, &ToDaemon::Listed { attempts: chunk.to_vec(), more })?;
+            connection.send(VERSION, &ToDaemon::Listed { attempts: chunk.to_vec(), more })?;
         }
         Ok(())
     }
@@ -321,13 +316,11 @@ impl RunnerServer {
             return;
         }
         self.events_due = None;
-        let version = connection.version.unwrap_or(VERSION_MAX);
         let mut events = std::mem::take(&mut self.events);
-        events.retain(|event| version >= VERSION_WITH_DOUBTS || !matches!(event, Event::ExitedInDoubt(_)));
         let mut result = Ok(());
         while !events.is_empty() && result.is_ok() {
             let rest = events.split_off(events.len().min(ITEMS_MAX));
-            result = connection.send(version, &ToDaemon::Events(std::mem::replace(&mut events, rest)));
+            result = connection.send(VERSION, &ToDaemon::Events(std::mem::replace(&mut events, rest)));
         }
         if let Err(error) = result {
             self.disconnect(&error, now);
@@ -369,25 +362,22 @@ impl RunnerServer {
 /// Reads a [`Hello`] and responds to it. Returns the daemon's program version after both sides have agreed.
 fn shake_hands(candidate: &mut Connection, record: &RunnerRecord) -> Result<Option<String>, ConnectionError> {
     candidate.receive()?;
-    let hellos = candidate.frames(|frame, _| decode_handshake::<Hello>(frame))?;
+    let hellos = candidate.frames(decode_handshake::<Hello>)?;
     let Some(hello) = hellos.into_iter().next() else { return Ok(None) };
-    let version = hello.agree();
     let welcome = Welcome {
-        version: version.unwrap_or(0),
-        version_min: VERSION_MIN,
-        version_max: VERSION_MAX,
+        version: if hello.is_supported() { VERSION } else { 0 },
+        version_min: VERSION,
+        version_max: VERSION,
         build: env!("CARGO_PKG_VERSION").to_owned(),
         boot_id: record.boot_id.clone(),
         runner: record.process,
     };
     candidate.send(HANDSHAKE, &welcome)?;
-    match version {
-        Some(version) => {
-            candidate.version = Some(version);
-            Ok(Some(hello.build))
-        }
-        None => Err(ProtocolError::Version { found: hello.version_max, wanted: VERSION_MAX }.into()),
+    if !hello.is_supported() {
+        return Err(ProtocolError::Version { found: hello.version_max, wanted: VERSION }.into());
     }
+    candidate.has_agreed = true;
+    Ok(Some(hello.build))
 }
 
 fn timespec(duration: Duration) -> Timespec {

@@ -1,6 +1,5 @@
 //! Orders of the core that change an attempt while it runs.
 
-use exec::client::RunnerError;
 use proto::AttemptId;
 use proto::ending::StopCause;
 
@@ -11,10 +10,9 @@ use crate::spawn;
 impl LocalAttempts {
     /// Has no effect before the process runs. The core repeats the order then.
     pub(crate) fn set_timeout(&self, attempt: AttemptId, timeout_s: u64) {
-        let Some(live) = self.table.get(&attempt).filter(|live| live.run.state.started.get().is_some()) else { return };
-        let result = self.runner.set_timeout(attempt, timeout_s);
-        if matches!(result, Err(RunnerError::TooOld)) && timeout_s != live.run.spec.timeout_s {
-            self.note(attempt, "this attempt keeps its timeout, because an earlier fnode supervises it".to_owned());
+        let has_started = self.table.get(&attempt).is_some_and(|live| live.run.state.started.get().is_some());
+        if has_started && let Err(error) = self.runner.set_timeout(attempt, timeout_s) {
+            tracing::debug!(%attempt, %error, "cannot change the timeout now");
         }
     }
 

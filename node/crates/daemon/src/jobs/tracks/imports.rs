@@ -27,7 +27,7 @@ use crate::spawn::lock;
 /// Interval between two reads. It is shorter for a trial that a scheduler may stop.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const TRIAL_LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A runner of 0.3.0 notes the start of a process at most this long after the start, in milliseconds.
+/// A log that was last written this many milliseconds before the start of the process is not its own.
 const START_DELAY_MAX_MS: u64 = 2_000;
 /// The times of files lag behind the clock by up to this many milliseconds.
 const FILE_CLOCK_LAG_MS: u64 = 10;
