@@ -31,7 +31,7 @@ struct Args {
     /// Run a schedule
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services"])]
     schedules: bool,
-    /// Let hosts begin with earlier releases, and upgrade them
+    /// Let hosts begin with the release before this one, and upgrade them
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules"])]
     upgrades: bool,
     /// Let users compete for few hosts, and edit their jobs

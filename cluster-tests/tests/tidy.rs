@@ -39,6 +39,7 @@ const BELOW_FEATURES: &[&str] = &[
     "recent_ends",
     "secrets",
     "machine",
+    "migration",
     "error",
     "bundle",
     "changes",

@@ -86,7 +86,7 @@ pub struct Plan {
     pub services: bool,
     /// Whether a schedule submits jobs.
     pub schedules: bool,
-    /// Whether some hosts begin with an earlier release.
+    /// Whether some hosts begin with the release before this one.
     pub upgrades: bool,
     /// Whether users edit their jobs, and give them the options that matter when jobs have to wait.
     pub contention: bool,

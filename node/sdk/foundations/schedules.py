@@ -15,7 +15,6 @@ import os
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from . import _client, _program, _project
-from ._errors import DaemonError
 from ._jobs import submit_options
 
 __all__ = ["Schedule", "Tick", "add", "get", "list", "preview", "remove"]
@@ -103,8 +102,6 @@ class Schedule:
         :raises RefusedError: `tick` is not one past tick, or an earlier run has not ended and `overlap` is ``skip``.
         """
         started = self._request("POST", "/run", None if tick is None else {"tick": str(tick)})
-        if tick is not None and "for_tick" not in started:
-            raise DaemonError("the node is too old for `tick`, and has started a run for now; upgrade it")
         return str(_tick(started).run)
 
     def edit(

@@ -126,7 +126,7 @@ class Datasets(Case):
         self.add(self.ada, "net", "one", "model")
         server = ["--", "sh", "-c", 'cd models/net && exec python3 -m http.server --bind 127.0.0.1 "$PORT"']
         self.ada.run("model", "alias", "net", "best")
-        self.ada.run("service", "start", "web", "--model", "net@best", "--follow", *server)
+        self.ada.run("service", "start", "web", "--model", "net@best", "--follow-alias", *server)
         self.ada.run("model", "move", "net", "default")
         self.add(self.ada, "default/net", "two", "model")
         self.ada.run("model", "alias", "default/net", "best")

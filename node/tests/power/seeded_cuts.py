@@ -15,8 +15,6 @@ from faults.torture_power_trigger import trigger_obstacle  # noqa: E402
 # The number of a cut of seed 1, its phase and its victims.
 WORKER_WHILE_SAVING = (4, "saving", ["worker"])
 LAB_WHILE_RESTORING = (5, "restoring", ["user", "worker"])
-LAB_IN_A_WORKSPACE = (8, "workspace", ["user", "worker"])
-LAB_AFTER_FETCHING = (17, "fetching", ["user", "worker"])
 
 
 class SeededCuts(unittest.TestCase):

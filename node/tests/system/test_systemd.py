@@ -22,7 +22,7 @@ from testing.lab import until
 pytestmark = pytest.mark.packaging
 
 PROGRAM = os.environ.get("FNODE_BIN", TARGET / "debug/fnode")
-RELEASED = "01e73e6"
+RELEASED = "1348ae1"
 RELEASED_PROGRAM = TARGET / "older" / RELEASED / "fnode"
 FNODE = "fnode --home /var/lib/fnode"
 SUBMIT = f"{FNODE} submit --no-bundle --project test"
@@ -50,7 +50,7 @@ def setUpModule():
         files = {"fnode.deb": next(folder.glob("*.deb"))}
         if RELEASED_PROGRAM.exists():
             subprocess.run(["objcopy", "--strip-all", RELEASED_PROGRAM, folder / "released"], check=True)
-            unit = subprocess.check_output(["git", "show", f"{RELEASED}:scripts/fnode.service"], cwd=ROOT)
+            unit = subprocess.check_output(["git", "show", f"{RELEASED}:scripts/packaging/fnode.service"], cwd=ROOT)
             (folder / "unit").write_bytes(unit.replace(b"/usr/local/bin", b"/usr/bin"))
             files.update({"released": folder / "released", "released.service": folder / "unit"})
         machine = Machine(files)

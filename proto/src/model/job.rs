@@ -17,7 +17,7 @@ use crate::model::size::ByteSize;
 use crate::model::sparse::Sparse;
 
 /// With the value `1`, this variable of a job requests a warm start. `auto` does the same, but a cold start is not
-/// explained in the job's log. Warm starts need no new messages, and an older runner ignores the variable.
+/// explained in the job's log.
 pub const WARM_VARIABLE: &str = "FNODE_WARM";
 
 /// The specification of a group of jobs. It contains everything that is needed to run them, on any node and at any

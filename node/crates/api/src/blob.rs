@@ -21,8 +21,7 @@ pub struct BundleResponse {
     pub files: u32,
     /// Content ids of files that the client must send with `PUT /blobs/{id}` before it can use the bundle.
     pub missing: Vec<String>,
-    /// Maximum size of a body for `POST /blobs`, which takes many small files at once. 0 if the node lacks this route.
-    #[serde(default)]
+    /// Maximum size of a body for `POST /blobs`, which takes many small files at once.
     pub batch_bytes_max: u64,
 }
 

@@ -83,7 +83,6 @@ pub enum RepairState {
     NodeMayReturn,
     NoRoom,
     TooFewNodes,
-    NeedsUpgrade,
     RetentionOver,
     NoSource,
 }
@@ -266,7 +265,6 @@ impl RepairState {
             Self::NodeMayReturn => "waiting for a node that has just gone away",
             Self::NoRoom => "no other node has room",
             Self::TooFewNodes => "no further permanent node is up",
-            Self::NeedsUpgrade => "a node runs an earlier release",
             Self::RetentionOver => "the retention time of the other nodes is over",
             Self::NoSource => "no reachable node has all files",
         }
@@ -280,7 +278,6 @@ impl RepairState {
             Self::NodeMayReturn => "bring it back, or wait for new copies",
             Self::NoRoom => "free some space, or add a node",
             Self::TooFewNodes => "start or add one",
-            Self::NeedsUpgrade => "upgrade it",
             Self::RetentionOver => "protect the jobs with fnode job keep, or raise retention",
             Self::NoSource => "see fnode storage",
         }

@@ -34,6 +34,7 @@ mod journals;
 pub mod keeper;
 mod log_targets;
 mod machine;
+mod migration;
 mod peer_messages;
 mod peer_requests;
 mod peer_server;

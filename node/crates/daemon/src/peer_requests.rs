@@ -50,7 +50,7 @@ pub(crate) enum PeerRequest {
         attempt: AttemptId,
         after: String,
     },
-    /// Whether the receiving node has all these files of a job.
+    /// Unused, like [`Self::Secrets`].
     Held(HeldRequest),
     /// Requests the lease of a key, which the receiving node manages, for a process of the requesting node.
     Lease {
@@ -79,7 +79,7 @@ pub(crate) enum PeerRequest {
     Tracked(AttemptId),
     /// Number of second copies that the receiving node still has to make.
     CopiesPending,
-    /// The entries of its own logs, and since 0.6.0 of the sender's, that the receiving node has on disk.
+    /// The entries of its own logs and of the sender's that the receiving node has on disk.
     Written,
     /// Like `Tracked`, but includes the latest lines of the attempt. With `files`, its artifacts are stored first.
     TrackedNow {
@@ -130,17 +130,17 @@ pub(crate) enum PeerRequest {
         question: RankQuestion,
     },
     Keeper(KeeperRequest),
-    /// What the jobs of the receiving node fetch. Earlier releases close the stream.
+    /// What the jobs of the receiving node fetch.
     Fetching,
     /// The nodes that could not prepare the jobs that the receiving node coordinates.
     Unfit,
-    /// The attempt of a job that the receiving node coordinates, and its node. Earlier releases close the stream.
+    /// The attempt of a job that the receiving node coordinates, and its node.
     Placement(JobId),
-    /// Whether data outside of a job is as it was, on the receiving node. Earlier releases close the stream.
+    /// Whether data outside of a job is as it was, on the receiving node.
     CheckOutside(OutsideCheck),
-    /// The resources of each attempt on the receiving node. Earlier releases close the stream.
+    /// The resources of each attempt on the receiving node.
     Leases,
-    /// The receiving node should fetch these outputs of a job from the sender now. Earlier releases close the stream.
+    /// The receiving node should fetch these outputs of a job from the sender now.
     FetchEarly(Vec<(ContentId, u64)>),
 }
 

@@ -120,7 +120,6 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::SeriesMeans { attempt, metric, range } => {
             PeerResponse::Series(reported::live_range(&jobs, attempt, metric, range, Reduction::Means).await)
         }
-        PeerRequest::Held(request) => PeerResponse::Held(node.replication.confirm_all(request).await),
         PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
             let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
             let who = Process { node: from, number };
@@ -158,7 +157,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
         PeerRequest::Environment(question) => PeerResponse::Environment(environments::respond(&jobs, question).await),
         PeerRequest::Erase => PeerResponse::Erased(erase_now(&node.cleanup).await.map(|freed| freed.is_some())),
-        PeerRequest::Secrets(_) | PeerRequest::SecretNames => return None,
+        PeerRequest::Secrets(_) | PeerRequest::Held(_) | PeerRequest::SecretNames => return None,
         PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),

@@ -178,6 +178,9 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
     runner_launch(&config)?.check_version().await?;
     make_home(&config.home)?;
     let (store, recovered) = Store::open(&config.home.store())?;
+    if let Err(error) = crate::migration::migrate(&config.home) {
+        tracing::warn!(%error, "cannot convert the files of an earlier release");
+    }
     // The store is locked now, so no other process can create an identity in this directory.
     let is_fresh = recovered.heads.is_empty() && !config.home.identity().exists();
     let home = config.home.clone();
@@ -433,16 +436,7 @@ fn make_home(home: &Home) -> Result<(), StartError> {
     make(home.run())?;
     make(home.jobs())?;
     make(home.sdk())?;
-    move_checkpoints(home);
     make(home.checkpoints())
-}
-
-/// Up to version 0.2.0, checkpoints were in another directory. Jobs from that time still use the old path.
-fn move_checkpoints(home: &Home) {
-    let before = home.dir().join("checkpoints");
-    if before.is_dir() && !before.is_symlink() && std::fs::rename(&before, home.checkpoints()).is_ok() {
-        let _ = std::os::unix::fs::symlink(home.checkpoints(), before);
-    }
 }
 
 fn home_error(home: &Home, source: std::io::Error) -> StartError {

@@ -4,21 +4,12 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use proto::ending::{EndFact, EndRequest, StopCause, StoredEnd};
+use proto::ending::{EndFact, StoredEnd};
 
 use crate::process::boot_id;
 use crate::protocol::{Ended, LOG_MODE};
 
 const FILE: &str = ".fnode-ending";
-/// Releases up to 0.4.0 have an empty file for each request, and a synced file with the end.
-const OLD_REQUESTS: [(&str, StopCause); 5] = [
-    (".fnode-interrupted", StopCause::Interrupt),
-    ("gpu-share-exceeded", StopCause::GpuShare),
-    ("paused", StopCause::SweepPause),
-    ("pruned", StopCause::SweepStop),
-    ("warned", StopCause::TimeoutWarning),
-];
-const OLD_END: &str = "ended";
 
 /// # Errors
 /// The disk is full, or the directory is gone.
@@ -40,16 +31,8 @@ pub fn read(dir: &Path) -> Vec<EndFact> {
     bytes.split(|&byte| byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect()
 }
 
-/// Like [`read`], for an attempt that may have ended under an earlier release.
 #[must_use]
-pub fn read_adopted(dir: &Path) -> Vec<EndFact> {
-    let marked = OLD_REQUESTS.into_iter().filter(|(name, _)| dir.join(name).is_file());
-    let requests = marked.map(|(_, cause)| EndFact::Requested(EndRequest { cause, signal: None, unix_ms: 0 }));
-    let end = job_files::read(&dir.join(OLD_END)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    requests.chain(end.map(|ended| of_end(&ended, true))).chain(read(dir)).collect()
-}
-
-pub(crate) fn of_end(ended: &Ended, is_synced: bool) -> EndFact {
+pub fn of_end(ended: &Ended, is_synced: bool) -> EndFact {
     let Ended { usage, started_unix_ms, ended_unix_ms, .. } = *ended;
     // An unknown boot equals no other.
     let boot = boot_id().unwrap_or_default();
@@ -74,13 +57,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_line_costs_one_fact_and_the_markers_of_earlier_releases_count() {
+    fn a_torn_line_costs_one_fact() {
         let dir = tempfile::tempdir().unwrap();
         let exited = EndFact::Exited(proto::Ending::Exited { code: 0 });
         std::fs::write(dir.path().join(FILE), "\n{\"requ\0\0").unwrap();
-        std::fs::write(dir.path().join("warned"), "").unwrap();
         append(dir.path(), &exited).unwrap();
-        let warned = EndRequest { cause: StopCause::TimeoutWarning, signal: None, unix_ms: 0 };
-        assert_eq!(read_adopted(dir.path()), [EndFact::Requested(warned), exited]);
+        assert_eq!(read(dir.path()), [exited]);
     }
 }

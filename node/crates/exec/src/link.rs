@@ -278,3 +278,33 @@ impl RunnerLink {
         Ok(messages)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::ProcessId;
+
+    #[tokio::test]
+    async fn a_runner_of_an_earlier_version_is_refused_with_its_release() {
+        for (version_max, is_refused) in [(VERSION - 1, true), (VERSION, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let files = RunnerFiles::new(dir.path()).unwrap();
+            let launch = RunnerLaunch { files, exe: PathBuf::new(), daemon_command: Vec::new() };
+            assert!(launch.check_version().await.is_ok(), "there is no runner");
+            let listener = tokio::net::UnixListener::bind(launch.files.socket()).unwrap();
+            let answer = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let runner = ProcessId { pid: 1, start_time: 1 };
+                let build = "0.4.0".to_owned();
+                let welcome =
+                    Welcome { version: 0, version_min: 1, version_max, build, boot_id: String::new(), runner };
+                let mut bytes = Vec::new();
+                put_frame(&mut bytes, HANDSHAKE, &welcome).unwrap();
+                stream.write_all(&bytes).await.unwrap();
+                stream
+            };
+            let (checked, _stream) = tokio::join!(launch.check_version(), answer);
+            assert_eq!(checked.is_err_and(|error| error.to_string().contains("fnode 0.4.0")), is_refused);
+        }
+    }
+}

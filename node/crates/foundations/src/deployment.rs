@@ -60,7 +60,6 @@ pub(crate) async fn option(
             (format!("the ssh host {host} is not a node"), format!("fnode node add {user}{host}"))
         }
         Some(cloud @ ("gcp" | "aws")) => {
-            // An older daemon has no pools, and refuses the request.
             let answer: serde_json::Value = client.get("/pools").await.unwrap_or_default();
             if answer["pools"].as_array().into_iter().flatten().any(|pool| pool["name"] == cloud) {
                 return Ok(Some(format!("--pool={cloud}")));

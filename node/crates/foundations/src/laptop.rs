@@ -34,8 +34,6 @@ pub(crate) struct PlanInput {
     has_engine: bool,
     /// Whether the arguments are those of `fnode run`.
     is_run: bool,
-    /// Whether the laptop can connect to the job of `fnode run -i`.
-    has_sessions: bool,
     /// If present, the result is only the `arguments` of a run, with a `--`. These of them are directories.
     directories: Option<BTreeSet<String>>,
     umask: Option<u32>,
@@ -63,7 +61,7 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
         match Cli::try_parse_from(&words) {
             Ok(Cli { common, command: Command::Run(args) }) => {
                 is_session = args.interactive;
-                (job_of_run(*args, input.has_sessions)?, common.json, false)
+                (job_of_run(*args)?, common.json, false)
             }
             Ok(Cli { common, command: Command::Submit(args) }) => (*args, common.json, false),
             Ok(_) => return Err(CliError::Wrong("the arguments are not a valid submission".to_owned()).into()),
@@ -100,13 +98,11 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     }))
 }
 
-fn job_of_run(args: RunArgs, has_sessions: bool) -> Result<SubmitArgs, CliError> {
+fn job_of_run(args: RunArgs) -> Result<SubmitArgs, CliError> {
     let mut job = args.job;
     if args.tty {
         let remedy = "pass input with -i alone, or use ssh JOB.fnode after fnode ssh-config";
         return Err(CliError::usage("-t needs a node on this machine", remedy));
-    } else if args.interactive && !has_sessions {
-        return Err(CliError::usage("this version of fnode-client lacks -i", "upgrade it"));
     } else if args.interactive {
         job.no_cache = true;
         job.options = cli::options::of_values([("on-lost", "fail")])?.then(&job.options);

@@ -138,7 +138,7 @@ impl Gate {
         Ok(Self { noise: noise::Config::new(keys)?, tls: None, rules: Arc::new(RwLock::new(rules)) })
     }
 
-    /// A gate with the same rules that prefers TLS. Earlier releases know only noise.
+    /// A gate with the same rules that prefers TLS.
     pub(super) fn for_bulk(&self, identity: &NetIdentity) -> Self {
         Self { tls: tls::is_fast().then(|| NodeTls::new(identity)), ..self.clone() }
     }

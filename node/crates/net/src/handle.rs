@@ -292,7 +292,7 @@ impl NetHandle {
     }
 
     /// Opens a stream of blobs on a connection of its own. That takes five round trips, and halves the work for each byte.
-    /// `None` if the node cannot be dialled or has an earlier release; [`Self::open_bulk`] may still reach it.
+    /// `None` if the node cannot be dialled; [`Self::open_bulk`] may still reach it.
     pub async fn open_direct(&self, to: NodeId, protocol: BulkProtocol) -> Option<BulkStream> {
         self.shared.direct.open(to, protocol).await
     }

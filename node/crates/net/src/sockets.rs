@@ -22,9 +22,6 @@ use tokio::sync::mpsc;
 use super::addrs;
 use super::handshakes::Handshakes;
 
-/// In the hello of a node: its addresses for control connections also accept bulk connections. The releases 0.3.0 and
-/// 0.4.0 look for it.
-pub(super) const ONE_PORT: &str = "/fnode/one-port/1";
 /// The first byte of a bulk connection to the common port. The greeting of libp2p begins with its length, 19.
 pub(super) const BULK_PREFIX: u8 = b'B';
 /// Maximum number of sockets that wait for the bulk plane. Further ones are closed.

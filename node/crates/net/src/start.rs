@@ -32,7 +32,7 @@ use super::hosts::PeerHosts;
 use super::identity::{NetIdentity, peer_id_of};
 use super::outbox::Outboxes;
 use super::relay::{self, RELAY, Relaying, Reservations};
-use super::sockets::{ONE_PORT, Sockets};
+use super::sockets::Sockets;
 use super::transport;
 
 /// Maximum number of commands that wait for an actor. The actors handle commands before everything else.
@@ -149,11 +149,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let hello = Hello {
             cluster: config.cluster,
             version: config.version,
-            protocols: config
-                .protocols
-                .into_iter()
-                .chain([ONE_PORT, DIAL_BACK, RELAY, DIRECT].map(str::to_owned))
-                .collect(),
+            protocols: config.protocols.into_iter().chain([DIAL_BACK, RELAY, DIRECT].map(str::to_owned)).collect(),
             session: rand::random(),
             listen_addrs: Vec::new(),
             bulk_addrs: Vec::new(),

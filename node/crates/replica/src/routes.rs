@@ -142,8 +142,8 @@ async fn call_by_name(pool: &Arc<Pool>, name: &str, request: RouteRequest) -> Ht
             }
             pool.run_in_background(call).map(|()| accepted())
         }
-        // A gateway starts the retraining itself, with the rights of the caller. Only older ones forward it.
-        RETRAIN => Err(HttpError::new(StatusCode::FORBIDDEN, "this node cannot check who retrains; upgrade it")),
+        // A gateway starts the retraining itself, with the rights of the caller.
+        RETRAIN => Err(HttpError::new(StatusCode::FORBIDDEN, "only the gateway of a node starts a retraining")),
         _ => call(pool, target, request).await,
     }
 }

@@ -51,7 +51,6 @@ impl<'a> FactCheck<'a> {
             Some(Ok(OutsideFact { fingerprint: Fingerprint::Origin { user_name, python }, .. })) => {
                 (user_name, python_path(&python))
             }
-            // A coordinator of 0.5.0 asks about a list of its release.
             _ => (String::new(), Vec::new()),
         };
         let directories = entries.iter().flat_map(|entry| installed_directories(entry));

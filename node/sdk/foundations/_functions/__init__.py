@@ -13,7 +13,7 @@ A job runs the set-up of the script, and then gets the caller's values of the gl
 Sweeps are stored for years. So all functions that a pickle names keep their names and arguments.
 """
 
-# A job with this variable runs only on nodes whose package has this module (``proto/src/model/feature.rs``).
+# The node knows by this variable that a job runs a sent function.
 FORMAT_VARIABLE = "FOUNDATIONS_CALL_FORMAT"
 FORMAT_OPTION = f"--env={FORMAT_VARIABLE}=2"
 # Calls get their packages like any job. Only projects of Foundations are lenient.

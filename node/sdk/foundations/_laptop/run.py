@@ -27,7 +27,7 @@ _NOTE = b"fnode: "
 
 def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
     if "--" not in arguments[:2]:
-        # The node knows which options have values. One of an earlier release returns a plan.
+        # The node knows which options have values.
         directories = [
             word for word in arguments if os.path.isdir(word) and word != "python" and not shutil.which(word)
         ]
@@ -35,7 +35,7 @@ def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
         with contextlib.suppress(ConfigurationError):
             arguments = submit.Submission(transport, body, say).plan.get("arguments", arguments)
     arguments = submit.with_local_values(arguments)
-    submission = submit.Submission(transport, {"arguments": arguments, "is_run": True, "has_sessions": True}, say)
+    submission = submit.Submission(transport, {"arguments": arguments, "is_run": True}, say)
     plan, client = submission.plan, _client.default()
     if "help" in plan:
         print(plan["help"], end="")

@@ -10,15 +10,13 @@ import { readRange } from './layout.js';
 const [ZOOM_PAUSE_MS, SLIDER_PAUSE_MS] = [150, 60];
 const ZOOM_WIDTH_MIN = 1e-3;
 const WEIGHT_MAX = 0.99;
-/** Links of earlier releases have these names. */
-const WEIGHTS = { low: 0.6, high: 0.92 };
 const AXES = [
   ['', 'Step'],
   ['time', 'Time'],
 ];
 
 function readWeight() {
-  const weight = Number(WEIGHTS[param('smooth')] ?? param('smooth'));
+  const weight = Number(param('smooth'));
   return weight > 0 ? Math.min(weight, WEIGHT_MAX) : 0;
 }
 

@@ -111,7 +111,7 @@ scenario(
   'a smoothed curve is the moving average of all logged points, and not of their peaks',
   async () => {
     await page.evaluate(recordDrawing);
-    await open(`/compare?jobs=${ids}&smooth=high`);
+    await open(`/compare?jobs=${ids}&smooth=0.92`);
     const expected = { better: smoothed(curves.better, 20_000), worse: smoothed(curves.worse, 20_000) };
     await role('img', 'loss, 2 curves').focus();
     await eventually(async () => {
@@ -136,7 +136,7 @@ scenario('a curve that is not smoothed shows logged points with their own steps'
 });
 
 scenario('a zoom smooths single points', async () => {
-  await open(`/job/${ids[0]}?smooth=high&zoom=7000,7500`);
+  await open(`/job/${ids[0]}?smooth=0.92&zoom=7000,7500`);
   await role('img', 'loss, 1 curve').focus();
   await eventually(async () => {
     await keys('End');
@@ -267,7 +267,7 @@ scenario('a job that runs on another node is smoothed alike', async () => {
   await lab.start('beta');
   const id = await eventually(() => submitCurve('remote', curves.better, 'sleep 3600', { nodes: ['beta'] }));
   await eventually(async () => assert.equal((await node.job(id)).metrics.loss.count, 20_000));
-  await open(`/job/${id}?smooth=high`);
+  await open(`/job/${id}?smooth=0.92`);
   await role('img', 'loss, 1 curve').focus();
   await checkTooltips({ loss: smoothed(curves.better, 20_000) }, SECTION);
 });

@@ -100,7 +100,7 @@ pub struct QueueHolder {
     pub node: NodeRef,
     /// The numbers of its GPUs.
     pub gpus: Vec<u32>,
-    /// `false` if the node has not said which of its leased GPUs the job has. It cannot be reached, or needs an upgrade.
+    /// `false` if the node has not said which of its leased GPUs the job has. It cannot be reached.
     pub are_gpus_known: bool,
     /// The memory that the job has of each GPU. `null`: it has whole GPUs.
     pub gpu_share_bytes: Option<u64>,

@@ -227,10 +227,10 @@ pub(crate) struct PolicyOptions {
     #[arg(long, conflicts_with = "public")]
     pub(crate) private: bool,
     /// Update the service when an alias of its models moves
-    #[arg(long, alias = "follow")]
+    #[arg(long)]
     pub(crate) follow_alias: bool,
     /// Keep the versions when an alias moves. This is the default
-    #[arg(long, alias = "no-follow", conflicts_with = "follow_alias")]
+    #[arg(long, conflicts_with = "follow_alias")]
     pub(crate) no_follow_alias: bool,
     /// Reject a new revision that has clearly more errors than the one before. This is the default
     #[arg(long)]

@@ -133,7 +133,7 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
         // The daemon makes these checks, because it uses its own credentials.
         let storage: Findings = client.get("/storage").await?;
         findings.findings.extend(storage.findings);
-        // The daemon may be of an earlier release.
+        // This command also examines a daemon that it would otherwise refuse.
         findings.findings.extend(client.get(storage::REPORT).await.iter().flat_map(storage::findings));
         let nodes: Nodes = client.get("/nodes").await?;
         findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));

@@ -192,7 +192,7 @@ pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Pri
             output.print(&new, |new| new.token.clone())?;
             if !output.is_json() {
                 say(&token_text(&new.info));
-                // Nodes of earlier releases do not have this route.
+                // The token is made and printed, so the hint for laptops may fail.
                 let lab = client.get::<api::submit::laptop::LabPorts>("/laptop/ports").await.unwrap_or_default();
                 if let Some(port) = lab.ports.iter().min_by_key(|port| port.node != lab.node) {
                     say(&format!("on a laptop: fnode login {} --fingerprint {}", port.url, port.fingerprint));

@@ -131,7 +131,7 @@ fn nodes(report: &StorageReport) -> Vec<String> {
         let state = match node {
             NodeStorage { is_away: true, .. } => "away",
             NodeStorage { is_drained: true, .. } => "drained",
-            NodeStorage { has_reported: false, .. } => "needs an upgrade",
+            NodeStorage { has_reported: false, .. } => "no answer",
             _ => "up",
         };
         let checked = match node.check.ended_unix_ms {

@@ -64,7 +64,6 @@ fn is_missed(node: &NodeStatus) -> bool {
 pub(crate) fn problem(node: &NodeStatus) -> Option<Finding> {
     let (text, remedy) = match &node.problem {
         Some(problem) => (problem.text.clone(), problem.remedy.clone()),
-        // A daemon of an earlier release gives no reason.
         None if is_missed(node) => {
             (format!("its state is {}", serde_text(&node.presence)), "run fnode doctor there".to_owned())
         }

@@ -6,8 +6,7 @@ use api::{Finding, Verdict};
 use proto::cluster::owner_facts::{ACTIVITY_FACT, POLICY_FACT};
 
 /// Parts of the daemon's text that name a problem, each with its remedy.
-const PROBLEMS: [(&str, &str); 3] = [
-    ("too old", "when no job runs, use fnode shutdown --jobs and start the node again"),
+const PROBLEMS: [(&str, &str); 2] = [
     ("has no account", "name a user of this machine with --owner"),
     ("may not read", "add the user of the node to the group input, and start the node again"),
 ];

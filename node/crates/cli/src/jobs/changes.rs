@@ -33,7 +33,7 @@ struct ChangedExperiment<'a> {
     change: Option<ExperimentChange>,
 }
 
-/// `None` if the node does not know the experiment, or is of an earlier release.
+/// `None` if the node does not know the experiment.
 async fn read(client: &mut Client, id: &str) -> Result<Option<ExperimentChange>, CliError> {
     match client.get(&format!("/experiments/{}/change", segment(id))).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => Ok(None),
@@ -176,7 +176,7 @@ pub(crate) struct MetricColumns {
 }
 
 impl MetricColumns {
-    /// JSON has no such columns, and neither has a node of an earlier release.
+    /// JSON has no such columns.
     pub(crate) async fn read<'a>(
         client: &mut Client,
         ids: impl Iterator<Item = &'a str>,

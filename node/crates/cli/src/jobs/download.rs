@@ -43,7 +43,7 @@ pub(super) async fn write_small<'a>(
             bytes <= BATCH_BYTES
         };
         let (batch, after) = rest.split_at(rest.iter().take(BATCH_BLOBS_MAX).take_while(fits).count());
-        // An earlier daemon lacks this route. Any other error comes again with the first single file.
+        // An error comes again with the first single file.
         let Some(body) = read_batch(client, batch).await else { break };
         let Some(contents) = split_blobs(&body).filter(|contents| contents.len() == batch.len()) else { break };
         for (&file, content) in batch.iter().zip(contents) {

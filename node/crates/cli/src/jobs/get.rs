@@ -291,17 +291,10 @@ fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
 pub async fn outputs(
     client: &mut Client,
     job: &str,
-    mut wanted: WantedFiles<'_>,
+    wanted: WantedFiles<'_>,
     is_quiet: bool,
 ) -> Result<Outputs, CliError> {
-    match fetch_to_node(client, job, &wanted.query(), is_quiet).await {
-        // A daemon before 0.5.0 refuses the parameter.
-        Err(error) if wanted.artifacts && error.has_code(ErrorCode::BadInput) => {
-            wanted.artifacts = false;
-            fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
-        }
-        fetched => fetched?,
-    }
+    fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
     client.get(&format!("/jobs/{}/outputs{}", segment(job), wanted.query())).await
 }
 

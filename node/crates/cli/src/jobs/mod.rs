@@ -69,19 +69,13 @@ pub(crate) async fn list(mut client: Client, mut args: ListArgs, output: Printer
         say("fnode: each round of the sweep is sorted by itself; fnode sweep trials sorts all trials");
     }
     // JSON keeps one row for each job.
-    let mut has_experiments =
-        is_whole_list && !args.parts && (args.changes || (shows_values(args) && !output.is_json()));
+    let has_experiments = is_whole_list && !args.parts && (args.changes || (shows_values(args) && !output.is_json()));
     while let Some(above) = rounds.first().filter(|_| all.jobs.len() < wanted) {
         let left = u32::try_from(wanted - all.jobs.len()).unwrap_or(PAGE).min(PAGE);
         // Only the record has the parameters of the submission.
         let path = page_path(args, above, left, &all.next) + if has_params { "&record=1" } else { "" };
         let path = path + if has_experiments { "&experiments=true" } else { "" };
         let mut page: JobPage = match client.get(&path).await {
-            // The daemon of an earlier release lists only jobs.
-            Err(CliError::Refused(error)) if has_experiments && error.message.contains("`experiments`") => {
-                has_experiments = false;
-                continue;
-            }
             // The project of this directory has no work yet.
             Err(error) if is_whole_list && names_nothing && error.has_code(ErrorCode::NotFound) => JobPage::default(),
             page => page?,
@@ -164,7 +158,6 @@ fn page_path(args: &ListArgs, above: &str, limit: u32, after: &str) -> String {
     }
 }
 
-/// Earlier releases send only one path.
 fn saved_paths(job: &JobDetails) -> String {
     job.checkpoint_path.clone().filter(|_| job.checkpoint_paths.is_empty()).unwrap_or(job.checkpoint_paths.join(", "))
 }

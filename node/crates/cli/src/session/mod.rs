@@ -76,20 +76,8 @@ async fn open(client: &Client, id: &str, request: &SessionRequest) -> Result<Ses
     client.switch(PROTOCOL, &format!("/jobs/{}/sessions", segment(id)), request).await
 }
 
-/// Fails if the daemon is of a release without sessions. Newer ones know the path, but not with this method.
-async fn check_daemon(client: &mut Client) -> Result<(), CliError> {
-    match client.get_bytes("/jobs/any/sessions").await {
-        Err(error) if error.has_code(ErrorCode::NotFound) => Err(refusal(
-            "the daemon of this machine is an older release, which cannot enter jobs".to_owned(),
-            "restart it: fnode shutdown, then fnode start",
-        )),
-        _ => Ok(()),
-    }
-}
-
 /// The id of the job or workspace that the user means. The daemon explains why it cannot be entered, if it is still queued.
 async fn find_started(client: &mut Client, given: &str) -> Result<String, CliError> {
-    check_daemon(client).await?;
     let mut id = find_job(client, given).await?;
     if id.parse::<proto::JobId>().is_err() {
         // No job has this name.

@@ -10,7 +10,7 @@ use api::job::session::{SHELL_COMMAND, SessionKind, SessionRequest};
 use tokio::time::{Instant, sleep};
 
 use super::relay::{self, Relay, SessionEnd};
-use super::{EndSignals, LOOK_MAX, MOMENT, SessionStream, check_daemon, ended, explain_loss, open, wait_for_start};
+use super::{EndSignals, LOOK_MAX, MOMENT, SessionStream, ended, explain_loss, open, wait_for_start};
 use crate::args::{ShellArgs, SubmitArgs};
 use crate::client::{Client, segment};
 use crate::error::CliError;
@@ -28,7 +28,6 @@ pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, C
     if args.attach.is_some() && !args.options.is_empty() {
         return Err(CliError::usage("--attach cannot be used with the options of a new shell", "leave them out"));
     }
-    check_daemon(&mut client).await?;
     let id = match &args.attach {
         Some(job) => find_job(&mut client, job).await?,
         None => submit(&mut client, args).await?,

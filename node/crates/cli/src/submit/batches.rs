@@ -101,7 +101,6 @@ mod tests {
         assert_eq!(counts(&[46, 46, 0, 97, 92], 100), (vec![2, 2], 1));
         assert_eq!(counts(&[1; FILES_MAX + 1], 1 << 20), (vec![FILES_MAX, 1], 0));
         assert_eq!(counts(&[FILE_BYTES_MAX, FILE_BYTES_MAX + 1], 8 << 20), (vec![1], 1));
-        assert_eq!(counts(&[0, 5], 0), (vec![], 2), "a daemon of an earlier release takes no batches");
     }
 
     #[test]

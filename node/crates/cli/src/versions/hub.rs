@@ -185,12 +185,7 @@ impl<'a> Import<'a> {
     }
 
     async fn read_copies(&mut self) -> Result<(), CliError> {
-        self.copies = match self.client.get::<HubCopies>(&self.route("hub-copies")).await {
-            Err(error) if error.has_code(ErrorCode::NotFound) => {
-                return Err(CliError::usage("this node is too old for hf://", "restart it with this release"));
-            }
-            response => response?.copies,
-        };
+        self.copies = self.client.get::<HubCopies>(&self.route("hub-copies")).await?.copies;
         Ok(())
     }
 

@@ -158,14 +158,6 @@ impl Repository {
         Ok(content)
     }
 
-    /// Fails if a file of a new backup has gone meanwhile. A node before 0.6.0 removes files without taking the lock.
-    pub(super) async fn check_complete(&self, info: &BackupInfo) -> Result<(), NodeError> {
-        let (index, stored) = (self.index(info).await?, self.stored().await?);
-        let Some((id, _)) = index.contents().find(|(id, _)| !stored.contains_key(id)) else { return Ok(()) };
-        let what = format!("{} was removed from {} meanwhile", path_of(id), self.place);
-        Err(NodeError::Unavailable(format!("no backup was made: {what}; repeat the command")))
-    }
-
     /// Makes a backup complete. Its files are durable before its description exists.
     pub(super) async fn commit(&self, info: &BackupInfo) -> Result<(), NodeError> {
         self.sync().await?;

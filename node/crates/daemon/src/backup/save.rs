@@ -114,7 +114,6 @@ impl Backups {
         // The names give the order, also after a clock was set back.
         let backup = BackupInfo { name: name_after(newest.as_deref()), ..saved? };
         lock.check().await?;
-        repository.check_complete(&backup).await?;
         repository.commit(&backup).await?;
         let (home, place) = (context.home.clone(), request.place.clone());
         if let Err(error) = blocking(move || Ok(super::mounts::remember(&home, &place))).await? {

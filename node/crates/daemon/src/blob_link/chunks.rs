@@ -113,7 +113,7 @@ impl BlobLink {
         }
     }
 
-    /// Answers the requests of a node that makes seeds. The offer of a file without a hash, from 0.3.0, is declined.
+    /// Answers the requests of a node that makes seeds.
     pub(crate) async fn serve_seeds(&self, mut stream: BulkStream) -> Option<()> {
         loop {
             let (request, blobs) = (read_message(&mut stream).await.ok()?, self.blobs.for_copies());

@@ -13,7 +13,6 @@ use super::Replication;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
-use crate::peer_messages::payloads::HeldRequest;
 use crate::peer_requests::PeerCall;
 use crate::secrets::Secrets;
 
@@ -178,13 +177,6 @@ impl Replication {
         let Ok(all) = self.all_holdings(&[root], ANSWER_AFTER).await else { return false };
         let lacks = |member| all.iter().any(|(node, held)| *node == member && !held.iter().any(|it| it.is_complete()));
         members.into_iter().chain([self.context.me]).all(lacks)
-    }
-
-    /// Answers a node up to 0.4.0 that lacks the advert of this one. The files of a temporary node do not count.
-    pub(crate) async fn confirm_all(self: &Arc<Self>, request: HeldRequest) -> bool {
-        let roots: Vec<Root> =
-            request.bundles.into_iter().map(Root::manifest).chain(request.log.map(Root::blob)).collect();
-        !self.context.is_temporary && !self.confirm(roots.into_iter()).await.contains(&false)
     }
 
     /// Whether this node has each item whole. A copy that it wants to remove does not count.

@@ -32,8 +32,7 @@ pub struct Lineage {
     pub has_added: bool,
 }
 
-/// Release 0.5.0 takes the first for a version that the job has made, and the second for one that it has read. So it
-/// reuses neither job.
+/// The stored names of two relations.
 const WROTE: &str = "made/wrote";
 const ADDED: &str = "added";
 

@@ -30,10 +30,7 @@ async fn the_hello_has_version_protocols_and_addresses() {
     one.wants(&two).await;
     let hello = one.connected(two.id()).await;
     assert_eq!(hello.version, "0.0.0-test");
-    assert_eq!(
-        hello.protocols,
-        ["/fnode/log/1", "/fnode/one-port/1", "/fnode/dial-back/1", "/fnode/relay/1", "/fnode/direct/1"]
-    );
+    assert_eq!(hello.protocols, ["/fnode/log/1", "/fnode/dial-back/1", "/fnode/relay/1", "/fnode/direct/1"]);
     assert_eq!(hello.listen_addrs, [two.addr().to_string()]);
     assert!(hello.bulk_addrs.is_empty());
 }

@@ -227,7 +227,7 @@ fn node_problem(problem: &Problem, seen: &NodeView) -> NodeProblem {
     }
 }
 
-/// Older nodes do not number their GPUs, so `position` is used for them.
+/// A GPU without a number gets its `position`.
 fn gpu_info(position: u32, gpu: &proto::Gpu, seen: &NodeView, used: &proto::model::capacity::Reservation) -> GpuInfo {
     let capacity = &seen.capacity;
     let is_leased = used.cards().contains(&gpu.uuid);

@@ -104,8 +104,7 @@ async fn kept(node: NodeHandle, Path(id): Path<String>) -> ApiResult<KeptJobs> {
 
 async fn check(node: NodeHandle) -> ApiResult<Done> {
     let absent = node.keeper().check_everywhere().await?.join(", ");
-    let except =
-        if absent.is_empty() { absent } else { format!(", except for {absent} (away, or an earlier release)") };
+    let except = if absent.is_empty() { absent } else { format!(", except for {absent} (away)") };
     Ok(done("check", To::Node(node.me()), format!("all nodes check their files and journals{except}")))
 }
 

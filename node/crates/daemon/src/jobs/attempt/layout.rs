@@ -11,7 +11,7 @@ use proto::history::record::{AttemptKey, Record, RecordKey, Submitted};
 use proto::model::capacity::{Requirement, Reservation};
 use proto::model::codec;
 use proto::model::codec::Enveloped;
-use proto::{AttemptId, GroupSpec, Member};
+use proto::{AttemptId, GroupSpec};
 use rules::effects::core_io::Run;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
@@ -101,17 +101,7 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
         return work_dir(home, run).join(proto::model::blob::os_path(path));
     }
     // It is beside `work` and `tmp`, because a job can rename files only within one mount.
-    let (own, left) = (files_dir(home, run).join(CHECKPOINTS_DIR), left_checkpoint_dir(&home.jobs(), run.attempt.job));
-    if !own.exists() && left.exists() && shared_dir(home, run).is_none() { left } else { own }
-}
-
-/// The checkpoint directory of an attempt that an earlier release has started.
-pub(crate) fn left_checkpoint_dir(jobs: &Path, job: proto::JobId) -> PathBuf {
-    let dir = jobs.join(CHECKPOINTS_DIR).join(job.group.to_string());
-    match job.member {
-        Member::Only => dir,
-        Member::Index(index) => dir.join(index.to_string()),
-    }
+    files_dir(home, run).join(CHECKPOINTS_DIR)
 }
 
 /// Where an attempt has the manifest with which it began, if that is not its bundle.

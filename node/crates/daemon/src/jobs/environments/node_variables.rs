@@ -15,8 +15,7 @@ use super::installed::{connected, home_of};
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 
-/// The key in the record of a job, the start of a question, and the first line of an answer. A node of 0.5.0 knows no
-/// such environment, so it answers nothing, and reuses no job that has this key.
+/// The key in the record of a job, the start of a question, and the first line of an answer.
 pub(super) const KEY: &str = "variables\n";
 
 /// What all jobs of `user` get on this node. Blocks.

@@ -380,7 +380,7 @@ impl LocalAttempts {
             });
             let run = self.jobs.begin_attempt(run);
             let dir = layout::attempt_dir(&self.jobs.context.home, attempt);
-            *spawn::lock(&run.state.end_facts) = exec::end_facts::read_adopted(&dir);
+            *spawn::lock(&run.state.end_facts) = exec::end_facts::read(&dir);
             self.begin(run, AttemptStage::Ordered);
             if let Some(started) = runs {
                 self.measure(&started, false);

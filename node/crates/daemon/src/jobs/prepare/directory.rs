@@ -5,7 +5,6 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use exec::protocol::LOG_MODE;
-use local::home::CHECKPOINTS_DIR;
 use proto::GroupSpec;
 use proto::model::job::StartFailure;
 
@@ -32,10 +31,6 @@ pub(super) fn make_dirs(jobs: &Jobs, run: &LocalAttempt) -> Result<(), StartFail
         }
         job_files::repair_directory(&home.checkpoints())?;
         if run.spec.options.checkpoint.is_none() {
-            // What an earlier release has left after a crash may be incomplete, so the attempt gets a new directory.
-            if layout::left_checkpoint_dir(&home.jobs(), run.attempt.job).exists() {
-                std::fs::create_dir_all(dir.join(CHECKPOINTS_DIR))?;
-            }
             std::fs::create_dir_all(checkpoint_dir(home, run))?;
         }
         trials::record_params(home, run)?;

@@ -39,10 +39,9 @@ pub(super) enum Finding {
     },
 }
 
-/// The events after which others find `job`. Nodes of 0.4.0 look only under the whole key.
-pub(super) fn listing(job: JobId, key: &JobKey) -> [Event; 3] {
-    let list = |key: &JobKey| JOBS.of(key.shelf()).put(job, &String::new());
-    [key.event(job), list(key), list(&key.base())]
+/// The events after which others find `job`.
+pub(super) fn listing(job: JobId, key: &JobKey) -> [Event; 2] {
+    [key.event(job), JOBS.of(key.base().shelf()).put(job, &String::new())]
 }
 
 /// The stage of an equal job, unless it has ended, or may not start although a job of `spec` could.
@@ -151,8 +150,7 @@ impl<'a> ResultSearch<'a> {
     /// The jobs that may be equal to one with `key`, the newest first.
     fn listed(&self, key: &JobKey) -> Result<Vec<JobId>, NodeError> {
         let store = &self.jobs.context.store;
-        let mut listed = JOBS.of(key.shelf()).by_id::<JobId, _>(store)?;
-        listed.extend(JOBS.of(key.base().shelf()).by_id::<JobId, _>(store)?);
+        let listed = JOBS.of(key.base().shelf()).by_id::<JobId, _>(store)?;
         let jobs: Vec<JobId> = listed.into_keys().collect();
         let mut groups = Vec::new();
         for members in jobs.chunk_by(|one, other| one.group == other.group) {

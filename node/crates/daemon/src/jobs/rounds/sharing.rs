@@ -177,7 +177,6 @@ pub(crate) fn apply(jobs: &Jobs, run: &LocalAttempt, order: &mut StartOrder) {
     };
     order.env.insert(name.to_owned(), value);
     let (rank, nodes) = (run.attempt.node_rank().to_string(), run.spec.round().len().to_string());
-    // A runner without the fixed path may be of a release that lacks this command.
     let program = if is_fixed { OWN_PROGRAM.to_owned() } else { jobs.programs.exe.display().to_string() };
     order.command.splice(..0, [program, share::COMMAND.to_owned(), rank, nodes]);
 }

@@ -40,7 +40,7 @@ fn ended(jobs: &Jobs, attempt: AttemptId) -> Option<Ended> {
     if WorkspaceOrigin::of(&spec).is_some() || spec.external_process.is_some() {
         return None;
     }
-    let facts = end_facts::read_adopted(&attempt_dir(home, attempt));
+    let facts = end_facts::read(&attempt_dir(home, attempt));
     if let Some(end) = surviving_end(&facts, &boot_id().unwrap_or_default()) {
         let StoredEnd { usage, started_unix_ms, ended_unix_ms, .. } = *end;
         return Some(Ended { attempt, ending: end.reported.clone(), usage, started_unix_ms, ended_unix_ms });
