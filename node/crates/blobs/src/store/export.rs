@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::num::NonZeroU64;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use proto::ContentId;
@@ -12,8 +13,12 @@ use crate::store::ingest::ahead;
 use crate::store::verified::hash_of;
 use crate::store::{blob_path_in, open_unnoted};
 
-/// After each so many bytes, the disk gets new work, and the progress is reported.
+/// After each so many bytes, the disk gets new work.
 const STEP: u64 = 8 << 20;
+/// The bytes that are copied at a time. They stay in the cache of the processor.
+const BUFFER_BYTES: usize = 256 << 10;
+/// The smallest hole that file systems make.
+const ZEROS: [u8; 4_096] = [0; 4_096];
 
 /// Fills the empty file `to` with a blob of the store in `dir`. Both share their disk blocks if the file system supports
 /// this, so that the content is written only once. Returns whether the blob has the hash `id`.
@@ -32,29 +37,91 @@ pub fn export_blob(dir: &Path, id: ContentId, to: &File, progress: impl Fn(u64))
     })
 }
 
-fn copy(from: &File, mut to: &File, progress: impl Fn(u64)) -> io::Result<()> {
+fn copy(mut from: &File, to: &File, progress: impl Fn(u64)) -> io::Result<()> {
     if rustix::fs::ioctl_ficlone(to, from).is_ok() {
         progress(to.metadata()?.len());
         return Ok(());
     }
-    let mut start = 0;
-    // The standard library copies inside the kernel.
-    while let Some(count) = NonZeroU64::new(io::copy(&mut from.take(STEP), &mut to)?) {
-        // This is only advice. It starts the write that the final sync would otherwise wait for.
-        let _ = fadvise(to, start, Some(count), Advice::DontNeed);
-        start += count.get();
-        progress(count.get());
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut written = SparseWriter::new(to);
+    loop {
+        let count = from.read(&mut buffer)?;
+        if count == 0 {
+            return written.finish();
+        }
+        written.append(&buffer[..count])?;
+        progress(count as u64);
     }
-    Ok(())
+}
+
+/// Fills an empty file, and leaves holes where its blocks have only zeros. A table for which `numpy.memmap` has reserved
+/// 200 GB then takes no more room than it did in its job.
+pub struct SparseWriter<'a> {
+    file: &'a File,
+    len: u64,
+}
+
+impl<'a> SparseWriter<'a> {
+    #[must_use]
+    pub fn new(file: &'a File) -> Self {
+        Self { file, len: 0 }
+    }
+
+    /// # Errors
+    /// The file cannot be written.
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let (mut unwritten, mut start) = (0, 0);
+        while start < bytes.len() {
+            let in_block = ((self.len + start as u64) % ZEROS.len() as u64) as usize;
+            let end = bytes.len().min(start + ZEROS.len() - in_block);
+            if bytes[start..end] == ZEROS[..end - start] {
+                self.file.write_all_at(&bytes[unwritten..start], self.len + unwritten as u64)?;
+                unwritten = end;
+            }
+            start = end;
+        }
+        self.file.write_all_at(&bytes[unwritten..], self.len + unwritten as u64)?;
+        let step = self.len / STEP;
+        self.len += bytes.len() as u64;
+        if self.len / STEP != step {
+            // This is only advice. It starts the write that the final sync would otherwise wait for.
+            let _ = fadvise(self.file, step * STEP, NonZeroU64::new(STEP), Advice::DontNeed);
+        }
+        Ok(())
+    }
+
+    /// Gives the file its length, which a hole at its end has not done.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn finish(self) -> io::Result<()> {
+        self.file.set_len(self.len)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
     use super::*;
     use crate::BlobStore;
+
+    #[test]
+    fn zeros_become_holes_however_the_bytes_arrive() {
+        let mut bytes = vec![0; 4 << 20];
+        for at in [0, 4_095, 4_096, 1_000_000] {
+            bytes[at] = 7;
+        }
+        for piece in [1_000, 4_096, 70_001, bytes.len()] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut written = SparseWriter::new(file.as_file());
+            bytes.chunks(piece).for_each(|piece| written.append(piece).unwrap());
+            written.finish().unwrap();
+            assert!(fs::read(file.path()).unwrap() == bytes, "{piece}");
+            assert!(file.as_file().metadata().unwrap().blocks() * 512 < 1 << 20, "{piece}");
+        }
+    }
 
     #[test]
     fn a_copy_has_the_bytes_of_its_blob_or_says_that_they_are_damaged() {

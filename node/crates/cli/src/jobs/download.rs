@@ -2,8 +2,7 @@
 //! come together, because a request for each takes longer than writing it.
 
 use std::fs::{self, File};
-use std::io::{self, Seek as _, Write as _};
-use std::num::NonZeroU64;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use api::blob::{BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobReadRequest, OutputFile, split_blobs};
@@ -12,7 +11,6 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use indicatif::ProgressBar;
-use rustix::fs::{Advice, fadvise};
 
 use crate::client::restarts::Download;
 use crate::client::{Client, segment};
@@ -23,8 +21,6 @@ use crate::output::place::{create, make_room};
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// With larger responses, both sides would spend their time on getting new memory.
 const BATCH_BYTES: u64 = BATCH_BYTES_MAX as u64 / 4;
-/// The disk begins to write a large file after each so many bytes, and not only at the final sync.
-const WRITE_BACK_BYTES: u64 = 8 << 20;
 
 /// Writes the small ones of `files`. Returns the others, which the caller must write one by one. These include the
 /// files that are damaged or cannot be written, so that the caller reports the reason.
@@ -80,15 +76,14 @@ pub(super) async fn write(
     file: &OutputFile,
     bar: &ProgressBar,
 ) -> Result<io::Result<bool>, CliError> {
-    let (mut to, path) = match make_room(root, &file.path).and_then(|path| Ok((create(&path, file.executable)?, path)))
-    {
+    let (to, path) = match make_room(root, &file.path).and_then(|path| Ok((create(&path, file.executable)?, path))) {
         Ok(created) => created,
         Err(error) => return Ok(Err(error)),
     };
-    if copy_from_store(client, file, &to, bar) {
+    if copy_from_store(client, file, &to, bar).await {
         return Ok(Ok(true));
     }
-    if let Err(error) = to.set_len(0).and_then(|()| to.rewind()) {
+    if let Err(error) = to.set_len(0) {
         return Ok(fs::remove_file(path).and(Err(error)));
     }
     let route = format!("/blobs/{}", segment(&file.content));
@@ -98,34 +93,35 @@ pub(super) async fn write(
         download => download?,
     };
     let mut hasher = blake3::Hasher::new();
+    let mut written = blobs::SparseWriter::new(&to);
     while let Some(data) = body.next(client).await? {
         hasher.update(&data);
-        if let Err(error) = to.write_all(&data) {
+        if let Err(error) = written.append(&data) {
             return Ok(fs::remove_file(path).and(Err(error)));
         }
-        start_writing_back(&to, hasher.count() - data.len() as u64, hasher.count());
         bar.inc(data.len() as u64);
+    }
+    if let Err(error) = written.finish() {
+        return Ok(fs::remove_file(path).and(Err(error)));
     }
     let is_intact = hasher.finalize().to_hex().as_str() == file.content;
     Ok(if is_intact { Ok(true) } else { fs::remove_file(path).map(|()| false) })
 }
 
 /// The account of the node needs no socket in between. After any failure, the request to the daemon finds the cause.
-fn copy_from_store(client: &Client, file: &OutputFile, to: &File, bar: &ProgressBar) -> bool {
-    let Ok(content) = file.content.parse() else { return false };
+async fn copy_from_store(client: &mut Client, file: &OutputFile, to: &File, bar: &ProgressBar) -> bool {
+    let (Ok(content), Ok(to)) = (file.content.parse(), to.try_clone()) else { return false };
     let store = local::home::Home::new(client.home()).blobs();
     let before = bar.position();
-    let is_copied = blobs::export_blob(&store, content, to, |bytes| bar.inc(bytes)).unwrap_or(false);
+    let (done, copied) = tokio::sync::oneshot::channel();
+    let progress = bar.clone();
+    // After Ctrl-C the command ends at once. It would wait for a blocking task of the runtime, but not for a thread.
+    std::thread::spawn(move || {
+        done.send(blobs::export_blob(&store, content, &to, |bytes| progress.inc(bytes))).is_ok()
+    });
+    let is_copied = matches!(copied.await, Ok(Ok(true)));
     if !is_copied {
         bar.set_position(before);
     }
     is_copied
-}
-
-/// Call it when the bytes from `start` to `end` were added to `file`.
-fn start_writing_back(file: &File, start: u64, end: u64) {
-    if start / WRITE_BACK_BYTES != end / WRITE_BACK_BYTES {
-        // This is only advice. Pages that are not on the disk yet stay in memory.
-        let _ = fadvise(file, start - start % WRITE_BACK_BYTES, NonZeroU64::new(WRITE_BACK_BYTES), Advice::DontNeed);
-    }
 }

@@ -263,7 +263,8 @@ pub(crate) async fn apply_changes(
     if !all.files.is_empty() || !all.removed.is_empty() {
         let files = merge.downloads(&all.files);
         let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };
-        let aside = copy(client, &needed, WantedFiles::default(), &merge.root, is_quiet).await?;
+        let mut aside = copy(client, &needed, WantedFiles::default(), &merge.root, is_quiet).await?;
+        aside.withdraw_incomplete_folders().map_err(|error| file_error(&merge.root, error))?;
         merge.apply(&all, aside)?;
     }
     all.files.retain(|file| file.path != MODES_FILE && !is_in_repository(&file.path));
@@ -327,6 +328,7 @@ pub async fn copy(
         }
         if let Err(error) = written {
             bar.suspend(|| aside.failures.add_unwritable(&file.path, &error));
+            aside.missing.push(file.path.clone());
         }
     }
     bar.finish_and_clear();

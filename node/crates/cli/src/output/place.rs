@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use api::blob::{OutputFile, OutputKind};
 use api::error::{ErrorBody, ErrorCode};
-use proto::directory::FETCHED_MARK;
+use proto::directory::{FETCHED_MARK, MODES_FILE};
 use proto::model::blob::os_path;
 
 use super::mover::Mover;
@@ -50,12 +50,16 @@ pub(crate) fn create(path: &Path, is_executable: bool) -> io::Result<File> {
 
 /// The files that were not copied.
 #[derive(Default)]
-pub(crate) struct Failures(usize);
+pub(crate) struct Failures {
+    count: usize,
+    /// Whether the other files of their folders were left out, too.
+    has_withdrawn: bool,
+}
 
 impl Failures {
     pub(crate) fn add(&mut self, why: &str) {
-        self.0 += 1;
-        if self.0 <= FAILURES_SHOWN {
+        self.count += 1;
+        if self.count <= FAILURES_SHOWN {
             say(&format!("fnode: {}", clean(why, &[])));
         }
     }
@@ -66,11 +70,15 @@ impl Failures {
 
     /// Fails if a file is missing in `dest`.
     pub(crate) fn check(&self, dest: &Path) -> Result<(), CliError> {
-        if self.0 == 0 {
+        if self.count == 0 {
             return Ok(());
         }
-        let message =
-            format!("{} could not be copied, and all others are in {}", counted(self.0, "file"), dest.display());
+        let (files, dest) = (counted(self.count, "file"), dest.display());
+        let message = if self.has_withdrawn {
+            format!("{files} could not be copied, so no file of the same folder has changed in {dest}")
+        } else {
+            format!("{files} could not be copied, and all others are in {dest}")
+        };
         Err(CliError::Refused(ErrorBody::new(ErrorCode::Conflict, message, "remove the cause and repeat the command")))
     }
 }
@@ -81,6 +89,8 @@ pub struct Aside {
     _mark: File,
     directory: tempfile::TempDir,
     pub(crate) failures: Failures,
+    /// The listed paths of the files that could not be written here.
+    pub(crate) missing: Vec<String>,
 }
 
 impl Aside {
@@ -102,13 +112,35 @@ impl Aside {
         let mark = File::create(directory.path().join(FETCHED_MARK))?;
         // On a file system without locks, no such directory counts as abandoned.
         let _ = mark.lock();
-        let aside = Self { directory, _mark: mark, failures: Failures::default() };
+        let aside = Self { directory, _mark: mark, failures: Failures::default(), missing: Vec::new() };
         fs::create_dir(aside.files()).map(|()| aside)
     }
 
     /// The directory with the files.
     pub fn files(&self) -> PathBuf {
         self.directory.path().join("files")
+    }
+
+    /// Takes back the files that share their top folder with a missing one. The shards of two runs would otherwise make
+    /// up one model. The files at the top count as one folder, too.
+    pub(crate) fn withdraw_incomplete_folders(&mut self) -> io::Result<()> {
+        let folder_of = |path: &String| path.split_once('/').map(|(folder, _)| os_path(folder));
+        let incomplete: Vec<_> = self.missing.iter().map(folder_of).collect();
+        if incomplete.is_empty() {
+            return Ok(());
+        }
+        self.failures.has_withdrawn = true;
+        for entry in fs::read_dir(self.files())? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                if incomplete.iter().flatten().any(|folder| folder.as_os_str() == entry.file_name()) {
+                    fs::remove_dir_all(entry.path())?;
+                }
+            } else if incomplete.contains(&None) && entry.file_name() != MODES_FILE {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     /// Call it before the files replace anything, or anything is removed for them.
