@@ -287,13 +287,29 @@ class Steps(desk_case.DeskCase):
         self.assertLess(json.loads(done.stdout)["sent_bytes"], 100)
         self.assertIn("does not get .env", done.stderr)
 
-    def test_an_incomplete_input_is_named_and_a_rerun_reads_the_repaired_one(self):
+    def test_the_name_of_an_array_means_it_with_its_repairs(self):
+        self.write({"code": ""})
+        # Job 2 succeeds in the second try, and job 3 in the third.
+        tries = f"{self.flag}-$FNODE_ARRAY_INDEX"
+        script = f"echo >> {tries}; wc -l < {tries} > tries; test $(cat tries) = $FNODE_ARRAY_INDEX"
+        self.fnode("submit", "--name", "seeds", "--array", "1-3", "--wait", "--", "sh", "-c", script, code=1)
+        self.fnode("job", "rerun", "seeds", "--failed", "--wait", code=1)
+        self.assertIn("has not completed", self.sh("true", "--input", "seeds", code=2).stderr)
+        self.fnode("job", "rerun", "seeds", "--failed", "--wait")
+        done = self.sh("cat inputs/seeds/*/tries", "--input", "seeds")
+        self.assertEqual(done.stdout, "1\n2\n3\n")
+        self.assertNotIn("warning", done.stderr)
+
+    def test_a_failed_input_is_taken_only_on_request_and_a_rerun_reads_the_repaired_one(self):
         self.write({"code": ""})
         self.sh(
             f"mkdir out; echo half > out/data; test -e {self.flag}; echo whole > out/data", "--name", "prepare", code=1
         )
         shutil.rmtree(self.project / "out")
-        self.assertIn("has not completed", self.sh("cat out/data", "--input", ".=prepare", "--name", "reader").stderr)
+        reader = "cat out/data", "--input", ".=prepare", "--name", "reader"
+        self.assertIn("--after prepare:all_done", self.sh(*reader, code=2).stderr)
+        self.assertEqual(self.sh(*reader, "--after", "prepare:all_done").stdout, "half\n")
+        self.assertIn("half\n", self.fnode("job", "rerun", "reader", "--follow").stdout)
         self.flag.touch()
         self.fnode("job", "rerun", "prepare", "--wait")
         self.assertEqual(self.fnode("job", "rerun", "reader", "--follow").stdout, "whole\n")

@@ -73,6 +73,12 @@ pub struct Choices {
 }
 
 impl Choices {
+    /// The array whose failed jobs this one repeats.
+    #[must_use]
+    pub fn repaired_array(&self) -> Option<proto::GroupId> {
+        self.repairs.as_ref()?.parse::<proto::JobId>().ok().map(|array| array.group)
+    }
+
     #[must_use]
     pub fn of(variables: &BTreeMap<String, String>) -> Self {
         variables.get(CHOICES).and_then(|text| from_text(text)).unwrap_or_default()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::error::ErrorBody;
 use api::job::JobStatus;
-use api::submit::Choices;
+use api::submit::{Choices, SubmitRequest};
 use daemon::{NodeError, NodeHandle};
 use proto::model::job::{Dependency, Trigger};
 use proto::pipeline::{INPUT_JOBS_MAX, StepInput};
@@ -20,14 +20,15 @@ use crate::lookup::parts::rounds;
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::scope;
 
-/// Adds the values of `--input`. The job waits for the success of those that have not ended. Values that are `kept`
-/// from an earlier job mean what they meant for it, unless that job has failed and was repeated.
+/// Adds the values of `--input`. Each must succeed, unless the job waits for it with another trigger. Values that the
+/// `earlier` job had mean what they meant for it, unless their job has failed and was repeated.
 pub(super) async fn add_inputs(
     node: &NodeHandle,
     spec: &mut GroupSpec,
     texts: &[String],
-    kept: &[String],
+    earlier: Option<&GroupSpec>,
 ) -> Result<(), ApiError> {
+    let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
     for text in texts {
         let input = StepInput::parse(text).map_err(|why| ErrorBody::bad_input(why, ""))?;
         let mut named = job_id(node, &input.step).await?;
@@ -43,12 +44,61 @@ pub(super) async fn add_inputs(
             }
             scope::check_flow(node, &format!("job {on}"), &theirs.project, &spec.project)?;
         }
-        if !has_ended(on, &group, job.as_ref()) && spec.after.iter().all(|it| it.on != named) {
-            spec.after.push(Dependency { on, trigger: Trigger::AllSucceeded });
+        if let Some(theirs) = group.submitted.as_ref().filter(|_| on.member == Member::Only) {
+            check_repaired(node, &input, &theirs.spec).await?;
+        }
+        if !has_ended(on, &group, job.as_ref()) {
+            if spec.after.iter().all(|it| it.on != named) {
+                spec.after.push(Dependency { on, trigger: Trigger::AllSucceeded });
+            }
+        } else if outcome(node, on).await.is_some_and(|(_, has_failed)| has_failed) {
+            accept_failed(spec, earlier, &input, [named, on])?;
         }
         spec.edit_options(|options| options.job_inputs.get_or_insert_default().push((on, input)));
     }
     if texts.is_empty() { Ok(()) } else { crate::versions::check_inputs(node, spec).await }
+}
+
+/// Refuses an input whose job has failed, unless its user has said that any end will do. `jobs` are that which was named
+/// and its last round. A rerun keeps what the user has said.
+fn accept_failed(
+    spec: &mut GroupSpec,
+    earlier: Option<&GroupSpec>,
+    input: &StepInput,
+    jobs: [JobId; 2],
+) -> Result<(), ErrorBody> {
+    let tolerates =
+        |it: &&Dependency| it.trigger != Trigger::AllSucceeded && jobs.iter().any(|job| job.group == it.on.group);
+    if spec.after.iter().any(|it| tolerates(&it)) {
+        return Ok(());
+    }
+    if let Some(dependency) = earlier.and_then(|earlier| earlier.after.iter().find(tolerates)) {
+        spec.after.push(Dependency { on: dependency.on, trigger: Trigger::AllDone });
+        return Ok(());
+    }
+    let step = &input.step;
+    Err(ErrorBody::bad_input(
+        format!("the input {step} has not completed"),
+        format!("repeat that job first, or take the files that it has left with --after {step}:all_done"),
+    ))
+}
+
+/// A rerun of the failed jobs of an array stands for the whole array. Checks that the rest of it can be an input, too.
+async fn check_repaired(node: &NodeHandle, input: &StepInput, repair: &GroupSpec) -> Result<(), ApiError> {
+    let mut repaired = Choices::of(&repair.env).repaired_array();
+    while let Some(array) = repaired {
+        let Some(whole) = job_records(node, JobId::only(array)).await?.0.submitted.map(|it| it.spec) else { break };
+        if (&whole.user, &whole.project) != (&repair.user, &repair.project) {
+            let message = format!(
+                "the input {} repeats only some jobs of {array}, which is of another user or project",
+                input.step
+            );
+            return Err(ErrorBody::bad_input(message, "name the single jobs, as in ID/3").into());
+        }
+        check_source(input, &whole, Member::Only)?;
+        repaired = Choices::of(&whole.env).repaired_array();
+    }
+    Ok(())
 }
 
 /// The specification of a job, and whether it has ended without success.
@@ -68,8 +118,7 @@ async fn repetition(node: &NodeHandle, failed: JobId) -> Option<JobId> {
     (is_same && id.group > failed.group && (old.array == new.array || new.contains(id.member))).then_some(id)
 }
 
-/// Names the values of `--input` that are known to be incomplete, and a save among the files that a rerun keeps.
-/// A job with new files got that warning from its preparation.
+/// Names a save among the files that a rerun keeps. A job with new files got that warning from its preparation.
 pub(super) async fn warnings(node: &NodeHandle, spec: &GroupSpec) -> Vec<String> {
     let mut warnings = Vec::new();
     let keeps_files = Choices::of(&spec.env).files_unix_ms.is_some() && spec.options.resume.is_none();
@@ -77,15 +126,6 @@ pub(super) async fn warnings(node: &NodeHandle, spec: &GroupSpec) -> Vec<String>
         && let Ok(files) = node.replication().fetch_manifest(bundle.manifest).await
     {
         warnings.extend(local::saves::submitted_save(&spec.options, &files, &Default::default()));
-    }
-    for (job, _) in spec.options.job_inputs.iter().flatten() {
-        let Some((theirs, has_failed)) = outcome(node, *job).await else { continue };
-        let whole = Choices::of(&theirs.env).repairs.filter(|_| job.member == Member::Only);
-        warnings.extend(whole.map(|whole| {
-            format!("the input {job} has only the jobs that were repeated; add --input {whole} for the others")
-        }));
-        warnings
-            .extend(has_failed.then(|| format!("the input {job} has not completed, so its files may be incomplete")));
     }
     warnings
 }

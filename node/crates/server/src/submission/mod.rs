@@ -146,8 +146,7 @@ async fn derive(
         }
         None => crate::images::add_requested(node, &mut spec, request).await?,
     }
-    let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
-    earlier::add_inputs(node, &mut spec, &request.job_inputs, &kept).await?;
+    earlier::add_inputs(node, &mut spec, &request.job_inputs, earlier).await?;
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
     reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;

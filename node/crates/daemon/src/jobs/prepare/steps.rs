@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::submit::Choices;
 use proto::history::event::Event;
 use proto::history::record::{GroupRecord, JobRecord};
 use proto::model::codec;
@@ -225,7 +226,12 @@ fn source(jobs: &Jobs, job: JobId, has_all_trials: bool) -> Result<Option<Source
             }
             (single, source.params) = best_trial(&StoredSweeps(jobs.context.store.clone()), job.group, &sweep)?.unzip()
         }
-        None => (single, source.jobs) = (None, jobs.jobs_of(job.group, None, INPUT_JOBS_MAX)?),
+        None => {
+            (single, source.jobs) = (None, jobs.jobs_of(job.group, None, INPUT_JOBS_MAX)?);
+            if let Some(submitted) = &group.submitted {
+                add_repaired(jobs, &submitted.spec, &mut source)?;
+            }
+        }
     }
     source.jobs.extend(single.map(|job| jobs.job(job)).transpose()?.flatten().map(|record| (Member::Only, record)));
     source.jobs.retain(|(_, job)| job.outcome.is_some());
@@ -239,6 +245,25 @@ fn source(jobs: &Jobs, job: JobId, has_all_trials: bool) -> Result<Option<Source
         source.problem.get_or_insert("but no trial has logged the objective of that sweep; see fnode sweep show");
     }
     Ok((!any_awaits(&source.jobs)).then_some(source))
+}
+
+/// Adds the other jobs of the arrays whose failed jobs `repair` has repeated. Blocks.
+fn add_repaired(jobs: &Jobs, repair: &proto::GroupSpec, source: &mut Source) -> Result<(), NodeError> {
+    let mut repaired = Choices::of(&repair.env).repaired_array();
+    while let Some(array) = repaired {
+        let record = jobs.group(array)?.filter(|record| !record.marks.deleted);
+        let whole = record.and_then(|record| record.submitted).map(|it| it.spec);
+        // The owner of the repair decides which private files the reader gets.
+        let Some(whole) = whole.filter(|whole| (&whole.user, &whole.project) == (&repair.user, &repair.project)) else {
+            source.problem = Some("but the array that it repairs was deleted, or is of another user or project");
+            return Ok(());
+        };
+        let mut all: BTreeMap<_, _> = jobs.jobs_of(array, None, INPUT_JOBS_MAX)?.into_iter().collect();
+        all.extend(std::mem::take(&mut source.jobs));
+        source.jobs = all.into_iter().collect();
+        repaired = Choices::of(&whole.env).repaired_array();
+    }
+    Ok(())
 }
 
 fn params(sweep: &Definition, trial: &JobRecord) -> Option<String> {
