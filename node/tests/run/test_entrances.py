@@ -106,12 +106,9 @@ class Experiment:
 
     def add_dataset(self, chance):
         self.dataset = chance.choice([None, f"rows{self.seed}", f"rows{self.seed}"])
-        self.is_edited = bool(self.dataset) and chance.random() < 0.6
         if self.dataset:
             self.case.write({"data/rows.csv": "morning"})
             self.case.lab.run("desk", "dataset", "add", f"default/{self.dataset}", self.directory / "data")
-        if self.is_edited:
-            self.case.write({chance.choice(["data/rows.csv", "data/more.csv"]): "noon"})
 
     def add_save(self):
         """The command line and the laptop each have their own record of fetches."""
@@ -149,6 +146,16 @@ class Entrances(desk_case.DeskCase):
                 for words in user.cleanups:
                     self.lab.call("desk", *words)
 
+    def test_every_entrance_refuses_a_dataset_over_an_edited_file(self):
+        experiment = next(it for seed in range(1000, 1100) if (it := Experiment(self, seed)).dataset)
+        self.write({"data/rows.csv": "noon"})
+        for entrance in filter(lambda entrance: entrance.has_dataset, ENTRANCES):
+            user = Submitter(self, experiment, entrance)
+            with self.subTest(entrance=entrance.__name__):
+                self.assertRaisesRegex(AssertionError, "would hide your data/rows.csv", entrance, user)
+            for words in user.cleanups:
+                self.lab.call("desk", *words)
+
     def compare_files(self, entrance, user, by_hand, seen):
         experiment, expected = user.experiment, dict(by_hand)
         if experiment.has_save and entrance.is_many:
@@ -158,12 +165,6 @@ class Entrances(desk_case.DeskCase):
             self.assertRegex(user.said, r"checkpoint \(outputs/state\) of job [0-9a-f]{8}-.*--files '!/outputs'")
         else:
             self.assertNotRegex(user.said, "a checkpoint|the checkpoint in")
-        if experiment.is_edited and "dataset" in user.keys:
-            expected = {path: file for path, file in expected.items() if not path.startswith("data/")}
-            expected["data/rows.csv"] = ["morning", False]
-            self.assertRegex(user.said, r"hides your data/(rows|more).csv")
-        else:
-            self.assertNotIn("hides your", user.said)
         self.assertEqual(seen, expected)
 
     def compare_variables(self, entrance, user, by_hand, seen):

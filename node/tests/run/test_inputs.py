@@ -56,7 +56,8 @@ class Inputs(unittest.TestCase):
                 ("--input=.=made", "data/d"),
             ):
                 with self.subTest(count=count, option=option):
-                    log = self.job(option, "--name", "use", "--", "sh", "-ec", USE, path)
+                    left_out = ["--files=!/data/d"] * option.startswith("--dataset=data")
+                    log = self.job(option, *left_out, "--name", "use", "--", "sh", "-ec", USE, path)
                     self.assertEqual(log.split("fnode: warning: the job has written")[0], wanted[path])
                     got = self.ada.home / self.ada.json("job", "get", "use")["dir"]
                     self.assertEqual(

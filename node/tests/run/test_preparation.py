@@ -83,12 +83,14 @@ class Anywhere:
         self.write({**dict.fromkeys([*copies, "notes.fnode-tutorial"], ""), ".fnodeignore": "!asked.*"})
         self.assertEqual(self.fnode("run", "ls").stdout.split(), ["asked.fnode-0a1b2c3d", "notes.fnode-tutorial"])
 
-    def test_the_outputs_of_a_job_name_the_file_that_they_hide(self):
+    def test_the_outputs_of_a_job_may_hide_only_equal_files(self):
         self.write({"code": ""})
         job = self.fnode("submit", "-q", "--wait", "--", "sh", "-c", "echo 1 > rows").stdout.strip()
-        for text, is_named in ("1\n", False), ("2\n", True):
-            self.write({"data/rows": text})
-            self.assertEqual("hides your data/rows" in self.sh("true", f"--input=data={job}").stderr, is_named)
+        self.write({"data/rows": "1\n"})
+        self.sh("true", f"--input=data={job}")
+        self.write({"data/rows": "2\n"})
+        self.assertIn("would hide your data/rows", self.sh("true", f"--input=data={job}", code=2).stderr)
+        self.assertEqual(self.sh("cat data/rows", f"--input=data={job}", "--files=!/data").stdout, "1\n")
 
 
 class OnLaptop(Anywhere, desk_case.DeskCase):
@@ -96,14 +98,13 @@ class OnLaptop(Anywhere, desk_case.DeskCase):
 
 
 class WithNode(Anywhere, desk_case.DeskCase):
-    def test_a_dataset_names_an_edited_file_that_is_not_sent(self):
+    def test_a_dataset_is_refused_over_an_edited_file_that_is_not_sent(self):
         self.write({"data/rows.csv": "morning", "load.sh": "cat data/rows.csv", ".fnodeignore": "data"})
         self.fnode("dataset", "add", "rows", "data")
         words = "run", "--dataset=data=rows", "--files=load.sh", "sh", "load.sh"
         self.assertNotIn("warning", self.fnode(*words).stderr)
         self.write({"data/rows.csv": "noon"})
-        (warning,) = re.findall("warning: .*", self.fnode(*words).stderr)
-        self.assertIn("the dataset rows hides your data/rows.csv", warning)
+        self.assertIn("the dataset rows would hide your data/rows.csv", self.fnode(*words, code=2).stderr)
 
     def test_a_failed_job_names_a_directory_that_it_did_not_get(self):
         self.write({"outputs/final/weights": "", "load.sh": "ls outputs/final", ".fnodeignore": "outputs/"})

@@ -1,13 +1,14 @@
-//! Names the user's files that a dataset, a model or the outputs of a job hide, if they differ from these. The command
+//! Refuses a dataset, a model or the outputs of a job at a path at which the user has other files. The command
 //! line compares its directory, and a node compares what a laptop has sent.
 
 use std::collections::BTreeMap;
 
+use api::error::ErrorBody;
 use api::submit::SubmitRequest;
 use proto::ManifestFile;
 use proto::model::blob::FileKind;
 use proto::pipeline::StepInput;
-use proto::version::AssetKind;
+use proto::version::{AssetKind, is_within};
 
 /// Files that a job finds at one place of its directory.
 pub struct JobInput {
@@ -33,28 +34,47 @@ pub fn inputs(job: &SubmitRequest) -> Vec<JobInput> {
     inputs
 }
 
+/// Those at whose place the user has not left the own files out, as with `--files '!/data'`.
+#[must_use]
+pub fn compared_inputs(job: &SubmitRequest) -> Vec<JobInput> {
+    let left_out =
+        || job.files.iter().filter_map(|text| text.strip_prefix("!/")).map(|path| path.trim_end_matches('/'));
+    let mut all = inputs(job);
+    all.retain(|input| !left_out().any(|path| is_within(&input.place, path)));
+    all
+}
+
 impl JobInput {
     /// `own` are the user's files at the place, and `given` has the content id of each file of the input. All paths are
     /// relative to the place. A placeholder such as `.gitkeep` is no difference.
-    #[must_use]
-    pub fn difference(&self, own: &[ManifestFile], given: &BTreeMap<String, String>) -> Option<String> {
+    ///
+    /// # Errors
+    /// One of `own` differs.
+    pub fn check(&self, own: &[ManifestFile], given: &BTreeMap<String, String>) -> Result<(), ErrorBody> {
         let different = own.iter().filter(|file| !file.path.starts_with('.')).find(|file| match file.kind {
             FileKind::File { content, .. } => given.get(&file.path) != Some(&content.to_string()),
             FileKind::Link(_) | FileKind::EmptyDirectory => false,
-        })?;
-        Some(self.warning(&format!("{}/{}, which differs from it", self.place, different.path)))
+        });
+        different
+            .map_or(Ok(()), |file| Err(self.refusal(&format!("{}/{}, which differs from it", self.place, file.path))))
     }
 
-    /// Says that the input hides `what`.
+    /// Says that the input would hide `what`.
     #[must_use]
-    pub fn warning(&self, what: &str) -> String {
+    pub fn refusal(&self, what: &str) -> ErrorBody {
         let Self { reference, place, .. } = self;
-        match self.kind {
-            Some(kind) => format!(
-                "the {kind} {reference} hides your {what}; to use your files, add {place} as a new version with fnode \
-                 {kind} add"
-            ),
-            None => format!("the input {reference} hides your {what}; to use your files, leave out that --input"),
-        }
+        let (noun, own) = match self.kind {
+            Some(kind) => (kind.to_string(), format!("add {place} as a new version with fnode {kind} add")),
+            None => ("input".to_owned(), "leave out that --input".to_owned()),
+        };
+        let other = if place.starts_with("..") {
+            "give it another path".to_owned()
+        } else {
+            format!("add --files '!/{place}'")
+        };
+        ErrorBody::bad_input(
+            format!("the {noun} {reference} would hide your {what}"),
+            format!("to use your files, {own}; to use the {noun}, {other}"),
+        )
     }
 }

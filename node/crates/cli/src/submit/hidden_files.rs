@@ -7,60 +7,67 @@ use std::path::Path;
 use api::blob::Outputs;
 use api::submit::SubmitRequest;
 use api::version::VersionFiles;
-use blobs::{PackError, survey_data};
-use local::hidden_files::{JobInput, inputs};
+use blobs::{PackError, PackProgress, survey_data};
+use local::hidden_files::{JobInput, compared_inputs};
 use proto::version::Pattern;
 
-use super::bundle::cache_file;
+use super::bundle::{bar, cache_file};
 use crate::client::{Client, query, segment};
 use crate::error::CliError;
 
-/// A comparison must not delay a submission. It reads at most so many bytes that were not hashed before.
-const READ_MAX: u64 = 1 << 30;
-const FILES_MAX: u32 = 100_000;
-
-/// Returns the warnings.
-pub(super) async fn find(client: &mut Client, dir: &Path, job: &SubmitRequest) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for input in inputs(job) {
-        warnings.extend(compare(client, &dir.join(&input.place), &input).await);
+/// Fails if an input would hide a file that differs from it.
+pub(super) async fn check(
+    client: &mut Client,
+    dir: &Path,
+    job: &SubmitRequest,
+    is_quiet: bool,
+) -> Result<(), CliError> {
+    for input in compared_inputs(job) {
+        compare(client, &dir.join(&input.place), &input, is_quiet).await?;
     }
-    warnings
+    Ok(())
 }
 
-async fn compare(client: &mut Client, place: &Path, input: &JobInput) -> Option<String> {
+async fn compare(client: &mut Client, place: &Path, input: &JobInput, is_quiet: bool) -> Result<(), CliError> {
     // In a job or a workspace, the place may be the read-only input itself.
-    place.metadata().ok().filter(|meta| !meta.permissions().readonly())?;
-    let too_large = input.warning(&format!("{}, which is too large to compare", input.place));
-    // The submission reports an input that does not exist.
-    let Some(given) = contents(client, input).await.ok()? else { return Some(too_large) };
-    match survey_data(place, &Pattern::parse(&input.pattern).ok()?, &cache_file(place), READ_MAX, |_| {}) {
-        Ok(own) => input.difference(&own.manifest.files, &given),
-        Err(PackError::Empty(_)) => None,
-        Err(PackError::NoRoom { .. } | PackError::TooManyFiles { .. }) => Some(too_large),
-        Err(_) => Some(input.warning(&format!("{}, which cannot be read", input.place))),
+    if !place.metadata().is_ok_and(|meta| !meta.permissions().readonly()) {
+        return Ok(());
     }
+    // The submission reports an input that does not exist, and a wrong pattern.
+    let (Ok(given), Ok(pattern)) = (contents(client, input).await, Pattern::parse(&input.pattern)) else {
+        return Ok(());
+    };
+    let bar = bar("comparing", is_quiet);
+    let progress = |PackProgress { bytes_done, bytes_total, .. }| {
+        bar.set_length(bytes_total);
+        bar.set_position(bytes_done);
+    };
+    let surveyed = survey_data(place, &pattern, &cache_file(place), u64::MAX, progress);
+    bar.finish_and_clear();
+    let checked = match surveyed {
+        Ok(own) => input.check(&own.manifest.files, &given),
+        Err(PackError::Empty(_)) => Ok(()),
+        Err(error) => Err(input.refusal(&format!("{}, which cannot be compared with it ({error})", input.place))),
+    };
+    checked.map_err(CliError::Refused)
 }
 
-/// The content id of each file of an input. `None` if it has too many.
-async fn contents(client: &mut Client, input: &JobInput) -> Result<Option<BTreeMap<String, String>>, CliError> {
+/// The content id of each file of an input.
+async fn contents(client: &mut Client, input: &JobInput) -> Result<BTreeMap<String, String>, CliError> {
     let reference = segment(&input.reference);
     let Some(kind) = input.kind else {
         // A job that has not ended has no outputs yet, so all files differ.
         let outputs = client.get::<Outputs>(&format!("/jobs/{reference}/files")).await;
         let files = outputs.map(|outputs| outputs.files).unwrap_or_default();
-        return Ok(Some(files.into_iter().map(|file| (file.path, file.content)).collect()));
+        return Ok(files.into_iter().map(|file| (file.path, file.content)).collect());
     };
     let mut contents = BTreeMap::<String, String>::new();
     loop {
         let after = contents.keys().next_back().map_or("", String::as_str);
         let query = query(&[("pattern", input.pattern.as_str()), ("after", after), ("limit", "10000")]);
         let page: VersionFiles = client.get(&format!("/{}/{reference}/files{query}", kind.plural())).await?;
-        if page.total > FILES_MAX {
-            return Ok(None);
-        }
         if page.files.is_empty() {
-            return Ok(Some(contents));
+            return Ok(contents);
         }
         contents.extend(page.files.into_iter().map(|file| (file.path, file.hash)));
     }

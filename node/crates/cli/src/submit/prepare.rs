@@ -78,7 +78,8 @@ impl Preparation {
             return Ok(None);
         };
 
-        // 2. The directory is hashed. `--files` and `--writes` choose among its files.
+        // 2. The directory is hashed. `--files` and `--writes` choose among its files. No input may hide other ones.
+        hidden_files::check(client, dir, job, self.is_quiet).await?;
         let directory = self.directories.read(client, dir, job, work, self.is_quiet).await?;
         let mut files = chosen_files::narrow(dir, directory.files(), job)?;
 
@@ -99,7 +100,6 @@ impl Preparation {
 
         // 6. The user learns what the job will miss, or do differently.
         messages.warn(chosen_files::check(dir, &sent.files, job, who)?);
-        messages.warn(hidden_files::find(client, dir, job).await);
         messages.warn(bundle_warnings::outside_links(&sent.files, job));
         messages.warn(path_hints::find(client, dir, &sent.files, job).await);
         messages.warn(slips::find_in(dir, job));

@@ -39,15 +39,14 @@ pub(super) async fn answer(
     for origin in BTreeSet::from_iter(fetched.files.values()) {
         fetched.options.extend(options_of(&node, origin).await.map(|options| (origin.clone(), options)));
     }
-    let mut warnings = Vec::new();
-    for input in hidden_files::inputs(&job) {
-        warnings.extend(compare(&node, &all, &input).await);
+    for input in hidden_files::compared_inputs(&job) {
+        compare(&node, &all, &input).await?;
     }
     blocking(move || {
         let read = |path: &str| text_of(&node, &all, path);
         let chosen = Selection::of(all.clone(), &job, &read)?.files;
         let mut files = chosen.clone();
-        warnings.extend(saves::apply(&job, is_many, &mut files, &fetched));
+        let warnings = Vec::from_iter(saves::apply(&job, is_many, &mut files, &fetched));
         let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
         let left_out = left_out.collect();
         Ok::<_, ApiError>(Json(PreparationResponse { left_out, warnings }))
@@ -61,16 +60,17 @@ async fn options_of(node: &NodeHandle, job: &str) -> Option<JobOptions> {
     Some(JobOptions::clone(&group.submitted?.spec.options))
 }
 
-async fn compare(node: &NodeHandle, files: &Manifest, input: &JobInput) -> Option<String> {
+async fn compare(node: &NodeHandle, files: &Manifest, input: &JobInput) -> Result<(), ApiError> {
     let below = files.below(&input.place).iter();
     let own: Vec<ManifestFile> = below
         .map(|file| ManifestFile { path: file.path[input.place.len() + 1..].to_owned(), ..file.clone() })
         .collect();
     if own.is_empty() {
-        return None;
+        return Ok(());
     }
     // The submission reports an input that does not exist.
-    input.difference(&own, &contents(node, input).await.ok()?)
+    let Ok(given) = contents(node, input).await else { return Ok(()) };
+    Ok(input.check(&own, &given)?)
 }
 
 /// The content id of each file of an input.
