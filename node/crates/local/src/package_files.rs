@@ -12,12 +12,10 @@ use proto::{ContentId, Manifest};
 
 type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<Vec<u8>>;
 
-/// Additional path of requirements in projects of Foundations.
-const CONFIG_REQUIREMENTS: &str = "config/requirements.txt";
 /// Files that define an environment. The most explicit one comes first.
 const ENVIRONMENT_FILES: [&str; 9] = [
     "requirements.txt",
-    CONFIG_REQUIREMENTS,
+    "config/requirements.txt",
     "pylock.toml",
     "uv.lock",
     "poetry.lock",
@@ -121,8 +119,7 @@ impl PackageFiles {
         (used, note)
     }
 
-    /// Returns the file to use, and the others that declare packages. `config/requirements.txt` counts only with the
-    /// lenient rule, which projects of Foundations use. conda cannot build on the packages of a node.
+    /// Returns the file to use, and the others that declare packages. conda cannot build on the packages of a node.
     fn sort(&self, rule: EnvironmentRuleOption, read: ReadFile<'_>) -> (Option<&str>, Vec<&str>) {
         let paths = || self.files.iter().map(|file| file.0.as_str());
         let declared = |path: &str| declared_in(Path::new(path), &read);
@@ -134,7 +131,7 @@ impl PackageFiles {
         let is_exact = rule == EnvironmentRuleOption::Exact;
         let is_conda = |path: &str| is_conda_file(Path::new(path));
         let mut usable = known.clone();
-        usable.retain(|path| if is_exact { *path != CONFIG_REQUIREMENTS } else { !is_conda(path) });
+        usable.retain(|path| is_exact || !is_conda(path));
         // A file may install another one, with `-r requirements.txt` or `-e .`.
         let includes = |path: &str, other: &str| {
             let text = String::from_utf8_lossy(&read(Path::new(path)).unwrap_or_default()).into_owned();
@@ -210,9 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn requirements_below_config_count_for_projects_of_foundations() {
+    fn requirements_below_config_count_with_every_rule() {
         let files = [("config/requirements.txt", "a")];
-        assert_eq!(sorted(EnvironmentRuleOption::Exact, &files), " | config/requirements.txt");
+        assert_eq!(sorted(EnvironmentRuleOption::Exact, &files), "config/requirements.txt | ");
         assert_eq!(sorted(EnvironmentRuleOption::Lenient, &files), "config/requirements.txt | ");
     }
 }
