@@ -13,8 +13,8 @@ from gate.suite import OWN_VERSION, ROOT, Suite, file_of
 from gate.suites import NEWEST_RELEASE
 from testing.lab import HUGE_PAGES
 
-# These programs reuse the libraries of our build, so they come after it.
-RELEASES = {"newest-release": ["scripts/build-older", NEWEST_RELEASE], "earlier-releases": ["scripts/build-older"]}
+# This program reuses the libraries of our build, so it comes after it.
+RELEASES = {"newest-release": ["scripts/build-older", NEWEST_RELEASE]}
 
 
 def tools_of(suites: list[Suite]) -> list[str]:

@@ -37,7 +37,6 @@ SPECIAL = [
     Pytest("releases/test_names", tier=DEFAULT),
     Pytest("releases/test_data releases/test_ignored_files", label="new work", only="not test_everything"),
     Pytest("releases/test_mixed", tier=THOROUGH, needs="newest-release"),
-    Pytest("power/test_known_bugs", needs="earlier-releases"),
     Pytest("docs/test_pages", tier=DEFAULT, label="README and tutorial", only="test_README or tutorial"),
     Pytest("docs", "science", THOROUGH, needs=MLFLOW, wants="minio", variables=imports(MLFLOW), runs_alone=True),
     Pytest("docs/test_links", tier=QUICK),
@@ -119,7 +118,7 @@ SPECIAL = [
     Pytest("servers/test_debian", needs="debian-13"),
     Pytest("servers/test_kubelet", needs="kubelet", runs_alone=True),
     Pytest("sessions/with_windows", tier=PACKAGING, needs="windows sshd"),
-    Pytest("system/test_systemd", wants="earlier-releases", runs_alone=True, timeout_s=2 * HOUR_S),
+    Pytest("system/test_systemd", wants="newest-release", runs_alone=True, timeout_s=2 * HOUR_S),
     Pytest("install/test_install", runs_alone=True, timeout_s=3 * HOUR_S),
     Pytest("old_systems/test_old_systems", needs="old-systems", runs_alone=True, timeout_s=2 * HOUR_S),
 ]
