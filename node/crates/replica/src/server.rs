@@ -1,6 +1,5 @@
 //! The life of a replica: it listens, loads, admits and counts requests, drains, and ends.
 
-use std::convert::Infallible;
 use std::io::Write as _;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -9,11 +8,12 @@ use api::replica::{
     CONTROL_PREFIX, DRAIN_PATH, LOAD_HEADER, REVISION_HEADER, ReplicaConfig, ReplicaKind, SERIES_INTERVAL_S,
     SOCKET_NAME, STATUS_PATH,
 };
+use futures::FutureExt as _;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::HeaderValue;
 use hyper::{Method, StatusCode};
-use hyper_util::rt::TokioIo;
+use listener::HttpLimits;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -29,6 +29,8 @@ use crate::{ReplicaError, SocketDirectory, lock, routes, sources};
 const STOP_TIME: Duration = Duration::from_secs(8);
 /// Minimum time for which a WebSocket stays open in a replica that drains.
 const WEBSOCKET_DRAIN_MIN: Duration = Duration::from_secs(30);
+/// Only its own node connects to a replica, and the gateway has limited the clients.
+const HTTP_LIMITS: HttpLimits = HttpLimits { head_max: None, buffer_max: None, keep_alive: true };
 /// Time between two looks at a condition that holds only once.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -118,27 +120,15 @@ pub(crate) async fn run(config: ReplicaConfig) -> Result<(), ReplicaError> {
 
 async fn accept(listener: UnixListener, replica: Arc<Replica>, closing: watch::Sender<bool>) {
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(serve(stream, replica.clone(), closing.subscribe()))),
-            // There are no free descriptors. Some will be closed soon.
-            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
-        }
+        let (stream, _) = listener::accept("the replica", || listener.accept()).await;
+        tokio::spawn(serve(stream, replica.clone(), closing.subscribe()));
     }
 }
 
+/// Holds `closing` until the connection has ended, so that the replica can wait for that.
 async fn serve(stream: UnixStream, replica: Arc<Replica>, mut closing: watch::Receiver<bool>) {
-    let service = hyper::service::service_fn(move |request| {
-        let replica = replica.clone();
-        async move { Ok::<_, Infallible>(replica.respond(request).await) }
-    });
-    let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-    let mut connection = std::pin::pin!(connection.with_upgrades());
-    tokio::select! {
-        _ = &mut connection => return,
-        _ = closing.changed() => connection.as_mut().graceful_shutdown(),
-    }
-    // An error concerns only this client.
-    let _ = connection.await;
+    let respond = move |request| replica.clone().respond(request).map(Ok);
+    listener::serve_http(stream, HTTP_LIMITS, closing.changed().map(drop), respond).await;
 }
 
 async fn refuse(request: UploadRequest, error: HttpError) -> ReplicaResponse {

@@ -2,7 +2,6 @@
 //! A controller in `server` starts the replicas and keeps the directory current. The rules of both are in
 //! `rules::service`, and `docs/design/services.md` explains the design.
 
-pub mod connections;
 pub mod directory;
 pub mod gateway;
 pub mod probe;

@@ -141,10 +141,8 @@ fn prepare(words: &[String]) -> io::Result<(VariableMap, UnixListener)> {
 
 async fn accept(keeper: Arc<Keeper>, listener: UnixListener) {
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(keeper.clone().serve(stream))),
-            Err(_) => sleep(LOOK_EVERY).await,
-        }
+        let (stream, _) = listener::accept("the batch script", || listener.accept()).await;
+        tokio::spawn(keeper.clone().serve(stream));
     }
 }
 

@@ -91,11 +91,9 @@ async fn serve(client: Client, id: &str, listener: TcpListener, port: u16) {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((local, _)) => connections.push(pass_on(&client, id, port, local)),
-                // This process may have too many open files.
-                Err(_) => tokio::time::sleep(LOOK_MAX).await,
-            },
+            (local, _) = listener::accept("a forwarded port", || listener.accept()) => {
+                connections.push(pass_on(&client, id, port, local));
+            }
             Some(()) = connections.next() => {}
         }
     }

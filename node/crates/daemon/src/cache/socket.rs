@@ -43,8 +43,6 @@ const STORES_MAX: usize = 8;
 const ANSWERS_MAX: usize = 64;
 /// Maximum time that a request can wait for another program.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// Time to wait after a connection could not be accepted, for example because too many files are open.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A line that a program sends.
 #[derive(Debug, Deserialize)]
@@ -173,14 +171,13 @@ pub(crate) fn open(path: &Path, is_shared: bool) -> io::Result<UnixListener> {
 /// Accepts and serves programs.
 pub(crate) async fn serve(cache: Arc<Cache>, listener: UnixListener) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let accept = || async {
+        let (stream, _) = listener.accept().await?;
+        Ok((SocketPeer::of(&stream)?, stream))
+    };
     while let Ok(permit) = room.clone().acquire_owned().await {
-        match listener.accept().await.and_then(|(stream, _)| Ok((SocketPeer::of(&stream)?, stream))) {
-            Ok((peer, stream)) => drop(spawn::task(admit(cache.clone(), peer, stream, permit))),
-            Err(error) => {
-                tracing::debug!(%error, "cannot accept a connection to the cache socket");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let (peer, stream) = listener::accept("the cache socket", accept).await;
+        spawn::task(admit(cache.clone(), peer, stream, permit));
     }
 }
 

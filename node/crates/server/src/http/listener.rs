@@ -5,8 +5,6 @@
 //! The kernel reports the user of each connection. Connections of the owner have their own limit, so that other users
 //! and jobs cannot lock the owner out. Unauthenticated clients have strict limits in size and time.
 
-use serving::connections::{ConnectionCounts, CountedConnection};
-use serving::directory::Directory;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use listener::{ConnectionCounts, CountedConnection};
 use local::api_file::ApiFile;
+use serving::directory::Directory;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -47,8 +47,6 @@ const SHARED_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 16, others:
 const LOOPBACK_LIMITS: ListenerLimits = ListenerLimits { owner: 192, others: 96, each: 48 };
 /// Connections of other machines to the page for the lab.
 const LAB_LIMITS: ListenerLimits = ListenerLimits { owner: 0, others: 256, each: 32 };
-/// Time to wait after a failure to accept a connection, for example because too many files are open.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for unfinished responses when the node shuts down.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
 
@@ -375,16 +373,9 @@ impl HttpServer {
 
     /// The next connection of a listener. `None` when the server closes.
     async fn next<T, F: Future<Output = io::Result<T>>>(&self, accept: impl Fn() -> F) -> Option<T> {
-        loop {
-            let accepted = tokio::select! {
-                () = self.closed() => return None,
-                accepted = accept() => accepted,
-            };
-            match accepted {
-                Ok(connection) => return Some(connection),
-                Err(error) => tracing::debug!(%error, "cannot accept a connection to the API"),
-            }
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+        tokio::select! {
+            () = self.closed() => None,
+            connection = listener::accept("the API", accept) => Some(connection),
         }
     }
 

@@ -16,10 +16,9 @@ use axum::response::{IntoResponse as _, Response};
 use daemon::jobs::running::processes::{ProcessOrigin, RunningJob};
 use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
+use listener::HttpLimits;
 use proto::people::TOKEN_PREFIX;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -117,27 +116,18 @@ impl Responder {
     {
         let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
         let mut closing = self.shared.closing.clone();
-        // The next connection of this caller may find a free file.
-        let may_stay_open = caller != Caller::Unexamined;
+        let closed = async move { drop(closing.wait_for(|&closing| closing).await) };
+        let limits = HttpLimits {
+            head_max: Some(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX }),
+            buffer_max: Some(BUFFER_MAX),
+            // The next connection of this caller may find a free file.
+            keep_alive: caller != Caller::Unexamined,
+        };
         let near = if matches!(caller, Caller::Anonymous { .. }) { "loopback" } else { "socket" };
         let from: Arc<str> = ip.map_or_else(|| near.into(), |ip| ip.to_string().into());
-        let service = service_fn(move |request| {
-            self.clone().respond(caller.clone(), local.clone(), from.clone(), tool.clone(), request)
-        });
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
-        http.max_buf_size(BUFFER_MAX).keep_alive(may_stay_open);
-        let mut connection = Box::pin(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
-        let result = tokio::select! {
-            result = connection.as_mut() => result,
-            () = async { drop(closing.wait_for(|&closing| closing).await) } => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        };
-        if let Err(error) = result {
-            tracing::trace!(%error, "a connection to the API failed");
-        }
+        let respond =
+            move |request| self.clone().respond(caller.clone(), local.clone(), from.clone(), tool.clone(), request);
+        listener::serve_http(stream, limits, closed, respond).await;
     }
 
     async fn respond(

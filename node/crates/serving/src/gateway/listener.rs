@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -18,9 +18,7 @@ use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use listener::{ConnectionCounts, CountedConnection, HttpLimits};
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -31,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::upstream::BUFFER_MAX;
 use super::{GatewayShared, OnChange, entry};
-use crate::connections::{ConnectionCounts, CountedConnection};
 
 /// The default port of the gateway.
 pub const GATEWAY_PORT: u16 = 4683;
@@ -45,7 +42,6 @@ const OTHER_HEAD_MAX: Duration = Duration::from_secs(20);
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// Time after which a connection that has sent nothing is closed, if no connection is free.
 const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(2);
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The first byte of a TLS connection: the type of a handshake record (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 const TLS_NEEDED: &[u8] =
@@ -220,15 +216,8 @@ fn bind(addr: SocketAddr) -> io::Result<(SocketAddr, Vec<TcpListener>)> {
 async fn accept(shared: Arc<GatewayShared>, listener: TcpListener, close: CancellationToken) {
     let accepting = async {
         while let Ok(permit) = shared.listener.connections.clone().acquire_owned().await {
-            match listener.accept().await {
-                Ok((stream, from)) => {
-                    drop(shared.tasks.spawn(serve(shared.clone(), stream, from, permit, close.child_token())))
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "cannot accept a connection to the gateway");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
+            let (stream, from) = listener::accept("the gateway", || listener.accept()).await;
+            shared.tasks.spawn(serve(shared.clone(), stream, from, permit, close.child_token()));
         }
     };
     close.run_until_cancelled(accepting).await;
@@ -279,18 +268,12 @@ async fn serve_http(
     head_max: Duration,
     close: CancellationToken,
 ) {
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(head_max);
-    http.max_buf_size(BUFFER_MAX);
-    let service = service_fn(move |request: Request<Incoming>| {
+    let limits = HttpLimits { head_max: Some(head_max), buffer_max: Some(BUFFER_MAX), keep_alive: true };
+    let respond = move |request: Request<Incoming>| {
         let (shared, client) = (shared.clone(), client.clone());
         async move { Ok::<_, Infallible>(entry::respond(&shared, &client, request.map(Body::new)).await) }
-    });
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
-    if close.run_until_cancelled(connection.as_mut()).await.is_none() {
-        connection.as_mut().graceful_shutdown();
-        let _ = connection.await;
-    }
+    };
+    listener::serve_http(stream, limits, close.cancelled(), respond).await;
 }
 
 /// Waits for the first byte. Returns `None` if it takes `max`, or if other clients need the connection.

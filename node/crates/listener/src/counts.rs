@@ -2,7 +2,7 @@
 //! listeners of the API use it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// A connection is counted until this is dropped.
 pub type CountedConnection = Arc<()>;
@@ -15,7 +15,7 @@ impl<K: Ord> ConnectionCounts<K> {
     /// Counts a new connection. `None` if this client has `each_max` already, or all clients together `all_max`.
     pub fn take(&self, client: K, each_max: usize, all_max: usize) -> Option<CountedConnection> {
         let count = |connections: &CountedConnection| Arc::strong_count(connections) - 1;
-        let mut clients = daemon::spawn::lock(&self.0);
+        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         clients.retain(|_, connections| count(connections) > 0);
         let all: usize = clients.values().map(count).sum();
         let own = clients.entry(client).or_default();
