@@ -5,7 +5,9 @@
 use std::fs;
 use std::time::Instant;
 
-use crate::process::{ProcessRow, read_small};
+use job_files::processes;
+
+use crate::process::ProcessRow;
 
 /// Walking through the page tables of a job may use at most 1 / `COST_SHARE` of the time, unless it nears its limit.
 const COST_SHARE: u32 = 50;
@@ -76,7 +78,7 @@ impl MemoryGauge {
 
 impl ResidentSizes {
     pub(crate) fn of(pid: u32) -> Self {
-        let status = read_small(&format!("/proc/{pid}/status")).unwrap_or_default();
+        let status = processes::read(pid, "status").unwrap_or_default();
         let status = String::from_utf8_lossy(&status);
         let [anonymous, shared, files, peak] =
             ["RssAnon:", "RssShmem:", "RssFile:", "VmHWM:"].map(|name| field(&status, name).unwrap_or(0));

@@ -3,10 +3,10 @@
 //! ([`kill_orphans`]). It never signals group 0 or process 1.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 use std::time::Duration;
 use std::{fs, io};
 
+use job_files::processes::{self, ProcessVariables};
 use proto::AttemptId;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open, pidfd_send_signal};
 use rustix::time::{ClockId, clock_gettime};
@@ -15,10 +15,6 @@ use super::protocol::{MARKER, ProcessId};
 
 /// Clock ticks per second in `/proc`. It is part of Linux's ABI, and the same on all architectures.
 pub const TICKS_PER_SECOND: u64 = 100;
-/// Maximum number of bytes of a process's environment that are searched for the marker.
-const ENVIRON_MAX: u64 = 4 << 20;
-/// Maximum number of bytes that [`read_small`] returns.
-const SMALL_MAX: u64 = 1 << 20;
 /// Maximum number of rounds of SIGKILL for processes of a dead runner. Each round catches processes that were forked
 /// during the previous one.
 const ORPHAN_ROUNDS: u32 = 50;
@@ -55,8 +51,7 @@ impl ProcessTable {
     /// If `/proc` is not readable.
     pub fn read() -> io::Result<Self> {
         let mut rows = BTreeMap::new();
-        for entry in fs::read_dir("/proc")? {
-            let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        for pid in processes::ids()? {
             if let Ok(row) = read_row(pid) {
                 rows.insert(pid, row);
             }
@@ -111,17 +106,22 @@ impl ProcessTable {
 /// # Errors
 /// If there is none.
 pub fn read_row(pid: u32) -> io::Result<ProcessRow> {
-    let mut text = [0; 1024];
-    let mut file = fs::File::open(format!("/proc/{pid}/stat"))?;
-    let len = file.read(&mut text)?;
-    parse_stat(pid, &text[..len]).ok_or_else(|| io::ErrorKind::InvalidData.into())
-}
-
-/// Reads a small file of `/proc` with few system calls. Such files do not report their size.
-pub(crate) fn read_small(path: &str) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(4 << 10);
-    fs::File::open(path)?.take(SMALL_MAX).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    let stat = processes::stat(pid)?;
+    // A process that is being removed has the group -1.
+    let (Ok(parent), Ok(group)) = (u32::try_from(stat.ppid), u32::try_from(stat.pgrp)) else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    let children_ticks = u64::try_from(stat.cutime + stat.cstime).unwrap_or(0);
+    Ok(ProcessRow {
+        id: ProcessId { pid, start_time: stat.starttime },
+        parent,
+        group,
+        threads: stat.num_threads.unsigned_abs(),
+        resident_pages: stat.rss,
+        cpu_ticks: stat.utime + stat.stime + children_ticks,
+        zombie: matches!(stat.state, 'Z' | 'X' | 'x'),
+        handles_sigterm: stat.sigcatch >> (proto::ending::SIGTERM - 1) & 1 == 1,
+    })
 }
 
 /// Returns the identity of this process.
@@ -177,13 +177,7 @@ pub fn marker_of(pid: u32) -> Option<String> {
 
 /// Returns the value that a variable had when the program of the process was started.
 pub(crate) fn variable_of(pid: u32, name: &str) -> Option<String> {
-    let file = fs::File::open(format!("/proc/{pid}/environ")).ok()?;
-    let mut environment = Vec::new();
-    // If the process exits during the read, the part that was read is still used.
-    let _ = file.take(ENVIRON_MAX).read_to_end(&mut environment);
-    let variables = environment.split(|&byte| byte == 0);
-    let value = variables.filter_map(|text| text.strip_prefix(name.as_bytes())?.strip_prefix(b"=")).next()?;
-    String::from_utf8(value.to_vec()).ok()
+    ProcessVariables::read(pid).ok()?.get(name)?.into_string().ok()
 }
 
 /// Kills the processes that a dead runner left behind: all processes with the marker of one of `attempts`, the process
@@ -221,25 +215,6 @@ fn orphan_roots(table: &ProcessTable, markers: &BTreeSet<String>) -> BTreeSet<u3
     marked.iter().copied().chain(in_group).map(|row| row.id.pid).collect()
 }
 
-/// Parses `pid (name) state ppid pgrp …`. The name may contain spaces and parentheses, so the fields are counted from
-/// the last `)`.
-fn parse_stat(pid: u32, text: &[u8]) -> Option<ProcessRow> {
-    let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
-    let text = std::str::from_utf8(&text[after_name..]).ok()?;
-    let fields: Vec<&str> = text.split_ascii_whitespace().take(32).collect();
-    let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    Some(ProcessRow {
-        id: ProcessId { pid, start_time: number(22)? },
-        parent: u32::try_from(number(4)?).ok()?,
-        group: u32::try_from(number(5)?).ok()?,
-        threads: number(20)?,
-        resident_pages: number(24)?,
-        cpu_ticks: (14..=17).filter_map(number).fold(0, u64::saturating_add),
-        zombie: matches!(fields.first(), Some(&("Z" | "X" | "x"))),
-        handles_sigterm: number(34).is_some_and(|caught| caught >> (proto::ending::SIGTERM - 1) & 1 == 1),
-    })
-}
-
 pub fn signal_group(leader: u32, signal: Signal) {
     if let Some(group) = raw_pid(leader) {
         // An error means that the group has no processes left, which is the goal.
@@ -268,16 +243,6 @@ mod tests {
 
     fn pids(rows: &[ProcessRow]) -> Vec<u32> {
         rows.iter().map(|row| row.id.pid).collect()
-    }
-
-    #[test]
-    fn a_name_with_spaces_and_parentheses_is_parsed_correctly() {
-        let text = b"42 (a) R (b c) S 7 42 1 0 -1 0 0 0 0 0 1 2 3 4 20 0 6 0 9999 123 77 0 0\n";
-        let row = parse_stat(42, text).expect("valid");
-        assert_eq!(row.id, ProcessId { pid: 42, start_time: 9999 });
-        assert_eq!((row.parent, row.group, row.resident_pages, row.cpu_ticks, row.zombie), (7, 42, 77, 10, false));
-        assert_eq!(row.threads, 6);
-        assert_eq!(parse_stat(42, b"42 (x) S 7"), None);
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod rewrites;
 mod stamp;
 mod writers;
 
+pub mod processes;
 pub mod sockets;
 
 use std::ffi::{OsStr, OsString};

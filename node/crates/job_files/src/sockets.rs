@@ -2,6 +2,8 @@
 
 use std::{fs, io};
 
+use crate::processes::status_field;
+
 /// The supervisor of a container lists its sockets in this file of `$TMPDIR`, one on each line.
 pub const CONTAINER_FILE: &str = "container.sockets";
 /// In that file: the container runs, so its engine holds the published port.
@@ -13,14 +15,6 @@ pub fn any_of_user(uid: &str) -> String {
     format!("user:{uid}")
 }
 
-/// The word at `place` after `name`, in a file of `/proc/PID`.
-#[must_use]
-pub fn process_field(pid: u32, file: &str, name: &str, place: usize) -> Option<String> {
-    let bytes = fs::read(format!("/proc/{pid}/{file}")).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().nth(place).map(str::to_owned)
-}
-
 /// Names such as `socket:[INODE]`.
 #[must_use]
 pub fn of_process(pid: u32) -> Vec<String> {
@@ -30,7 +24,7 @@ pub fn of_process(pid: u32) -> Vec<String> {
     };
     if links.iter().any(|link| link.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)) {
         // A process that has ended looks the same, but has no memory.
-        let uid = process_field(pid, "status", "VmSize:", 0).and_then(|_| process_field(pid, "status", "Uid:", 1));
+        let uid = status_field(pid, "VmSize:", 0).and_then(|_| status_field(pid, "Uid:", 1));
         return uid.iter().map(|uid| any_of_user(uid)).collect();
     }
     links.iter().flatten().map(|link| link.display().to_string()).filter(|name| name.starts_with("socket:")).collect()

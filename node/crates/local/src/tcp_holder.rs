@@ -3,9 +3,9 @@
 //! the user of a connection, and for the program that uses a port.
 
 use std::fmt;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use job_files::{processes, sockets};
 use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with};
 
@@ -105,15 +105,9 @@ impl Holder {
     #[must_use]
     pub fn process(&self) -> Option<(u32, String)> {
         let wanted = format!("socket:[{}]", self.inode);
-        let has_socket = |pid: &u32| {
-            let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-            open.filter_map(|file| fs::read_link(file.path()).ok()).any(|file| file.as_os_str() == wanted.as_str())
-        };
-        let processes = fs::read_dir("/proc").ok()?.flatten();
-        let pids: Vec<u32> = processes.filter_map(|process| process.file_name().to_str()?.parse().ok()).collect();
         // Clients are usually among the newest processes.
-        let pid = pids.into_iter().rfind(has_socket)?;
-        let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+        let pid = processes::ids().ok()?.into_iter().rfind(|&pid| sockets::of_process(pid).contains(&wanted))?;
+        let name = processes::stat(pid).ok()?.comm;
         Some((pid, name.trim().chars().filter(|c| !c.is_control()).collect()))
     }
 }

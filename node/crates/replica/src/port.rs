@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use job_files::sockets;
+use job_files::{processes, sockets};
 
 use crate::lock;
 
@@ -104,7 +104,7 @@ fn container_sockets() -> BTreeSet<String> {
 /// Whether the command seems to have given the port to a container. The sockets of root are hidden, so the signs are
 /// a client such as `docker run` in the job, or Docker's forwarder for this port, which stays after `docker run -d`.
 fn is_for_container(port: u16) -> bool {
-    let name = |pid| sockets::process_field(pid, "status", "Name:", 0).unwrap_or_default();
+    let name = |pid| processes::stat(pid).map(|stat| stat.comm).unwrap_or_default();
     let option = format!("\0-host-port\0{port}\0");
     let forwards = |pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&option));
     job_processes().into_iter().any(|pid| CONTAINER_CLIENTS.contains(&name(pid).as_str()))
@@ -112,7 +112,7 @@ fn is_for_container(port: u16) -> bool {
 }
 
 fn all_processes() -> impl Iterator<Item = u32> {
-    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    processes::ids().into_iter().flatten()
 }
 
 fn job_sockets() -> BTreeSet<String> {
@@ -120,10 +120,10 @@ fn job_sockets() -> BTreeSet<String> {
 }
 
 fn job_processes() -> Vec<u32> {
-    let with_parent = |pid| Some((pid, sockets::process_field(pid, "status", "PPid:", 0)?.parse().ok()?));
+    let with_parent = |pid| Some((pid, processes::stat(pid).ok()?.ppid.try_into().ok()?));
     let parents: BTreeMap<u32, u32> = all_processes().filter_map(with_parent).collect();
     // The runner marks the processes of a job with this limit. A server in the background keeps it.
-    let tag = |pid| sockets::process_field(pid, "limits", "Max file locks", 1)?.parse::<u64>().ok();
+    let tag = processes::lock_limit;
     let me = std::process::id();
     // A node inside a job gives no marks, so all its processes have the same.
     let own_tag = tag(me).filter(|&own| tag(std::os::unix::process::parent_id()) != Some(own));

@@ -51,8 +51,7 @@ impl Connections {
     /// If the port cannot be read, connections to it are reported like any other.
     pub(crate) fn on_listen(&mut self, tid: Tid, descriptor: i32) {
         let port = || {
-            let status = std::fs::read_to_string(format!("/proc/{tid}/status")).ok()?;
-            let pid = status.lines().find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok())?;
+            let pid = job_files::processes::status_field(tid.try_into().ok()?, "Tgid:", 0)?.parse().ok()?;
             let process = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
             let socket = pidfd_getfd(process, descriptor, PidfdGetfdFlags::empty()).ok()?;
             Some(std::net::TcpListener::from(socket).local_addr().ok()?.port())

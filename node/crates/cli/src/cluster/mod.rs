@@ -55,7 +55,7 @@ pub async fn shutdown(client: Client, request: &ShutdownRequest, output: Printer
     let info: NodeInfo = client.get("/node").await?;
     let done: Done = client.post("/shutdown", request).await?;
     let exited = async {
-        while std::path::Path::new(&format!("/proc/{}", info.pid)).exists() && is_that_process(info.pid) {
+        while is_that_process(info.pid) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -76,9 +76,7 @@ pub async fn shutdown(client: Client, request: &ShutdownRequest, output: Printer
 
 /// Whether the process still is the daemon. Process ids are used again, and a zombie process has ended.
 fn is_that_process(pid: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat.rsplit(')').next().and_then(|rest| rest.trim_start().chars().next());
-    stat.contains("(fnode") && state.is_some_and(|state| state != 'Z' && state != 'X')
+    job_files::processes::stat(pid).is_ok_and(|stat| stat.comm.starts_with("fnode") && !matches!(stat.state, 'Z' | 'X'))
 }
 
 pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Printer) -> Result<Exit, CliError> {

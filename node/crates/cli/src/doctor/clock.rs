@@ -1,13 +1,13 @@
 //! Checks of the system clock. Leases do not depend on it, but schedules, displayed times and the merging of
 //! concurrent changes do.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{CheckResult, Context};
 use exec::inventory::command;
+use job_files::processes;
 
 /// 2025-01-01. An earlier time is wrong, because this program is newer.
 const BUILT_AFTER_UNIX_S: u64 = 1_735_689_600;
@@ -32,7 +32,7 @@ pub(super) fn synchronised(_: &Context) -> CheckResult {
     let mut timedatectl = Command::new("timedatectl");
     timedatectl.args(["show", "--property=NTPSynchronized", "--value"]);
     let output = command::run(&mut timedatectl, ASK_LIMIT).ok().and_then(command::Finished::success);
-    let daemon = daemon(Path::new("/proc"));
+    let daemon = daemon();
     match (output.as_deref().map(str::trim), daemon) {
         (Some("yes"), _) => CheckResult::ok("synchronised"),
         (Some("no"), Some(daemon)) => CheckResult::warn(
@@ -49,26 +49,7 @@ pub(super) fn synchronised(_: &Context) -> CheckResult {
     }
 }
 
-fn daemon(proc: &Path) -> Option<String> {
-    let entries = fs::read_dir(proc).ok()?;
-    entries.flatten().find_map(|entry| {
-        let is_process = entry.file_name().to_str().is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
-        let name = if is_process { fs::read_to_string(entry.path().join("comm")).ok()? } else { return None };
-        DAEMONS.contains(&name.trim()).then(|| name.trim().to_owned())
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_daemon_is_found_by_its_name() {
-        let dir = tempfile::tempdir().unwrap();
-        for (pid, name) in [("1", "systemd\n"), ("42", "chronyd\n"), ("self", "ntpd\n")] {
-            fs::create_dir(dir.path().join(pid)).unwrap();
-            fs::write(dir.path().join(pid).join("comm"), name).unwrap();
-        }
-        assert_eq!(daemon(dir.path()).as_deref(), Some("chronyd"));
-    }
+fn daemon() -> Option<String> {
+    let all = processes::ids().ok()?.into_iter().flat_map(processes::stat);
+    all.map(|stat| stat.comm).find(|name| DAEMONS.contains(&name.as_str()))
 }

@@ -85,13 +85,13 @@ pub(super) fn locked_memory(context: &Context) -> CheckResult {
     // Jobs get the hard limit of the runner, which may be a part of a service.
     let runner =
         RunnerFiles::new(&local::home::Home::new(&context.home).run()).ok().and_then(|files| files.live_runner());
-    let process = runner.map_or_else(|| "self".to_owned(), |runner| runner.process.pid.to_string());
-    let limits = std::fs::read_to_string(format!("/proc/{process}/limits")).unwrap_or_default();
-    let hard = limits.lines().find_map(|line| line.strip_prefix("Max locked memory")?.split_whitespace().nth(1));
-    match hard.map(str::parse) {
-        None => CheckResult::skipped("the limits of the runner cannot be read"),
-        Some(Err(_)) => CheckResult::ok("unlimited"),
-        Some(Ok(bytes)) => CheckResult::warn(
+    let pid = runner.map_or_else(std::process::id, |runner| runner.process.pid);
+    let Ok(limits) = job_files::processes::limits(pid) else {
+        return CheckResult::skipped("the limits of the runner cannot be read");
+    };
+    match job_files::processes::finite(limits.max_locked_memory.hard_limit) {
+        None => CheckResult::ok("unlimited"),
+        Some(bytes) => CheckResult::warn(
             format!("jobs may lock only {}, which is too little for NCCL over InfiniBand", ByteSize(bytes)),
             "set LimitMEMLOCK=infinity in the systemd unit, or memlock in /etc/security/limits.conf; when no job runs, \
              stop the node with fnode shutdown --jobs, and start it again",

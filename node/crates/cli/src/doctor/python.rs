@@ -1,8 +1,7 @@
 //! Checks of Python interpreters and of the tools that build environments.
 
 use std::env;
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt as _;
+use std::ffi::OsString;
 use std::process::Command;
 use std::time::Duration;
 
@@ -84,9 +83,8 @@ fn search(context: &Context) -> PythonSearch {
 
 /// Without a running node, or if it has another user, this process stands for it.
 fn variable_of_node(context: &Context, name: &str) -> Option<OsString> {
-    let Some(all) = context.daemon_pid.and_then(|pid| std::fs::read(format!("/proc/{pid}/environ")).ok()) else {
-        return env::var_os(name);
-    };
-    let value = all.split(|&byte| byte == 0).find_map(|it| it.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
-    value.map(|value| OsStr::from_bytes(value).to_owned())
+    match context.daemon_pid.map(job_files::processes::ProcessVariables::read) {
+        Some(Ok(variables)) => variables.get(name),
+        _ => env::var_os(name),
+    }
 }

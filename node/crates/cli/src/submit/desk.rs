@@ -12,11 +12,8 @@ const TEXT_MAX: u64 = 1 << 20;
 
 /// Reading it with the system call would change it for other threads.
 pub(crate) fn umask() -> u32 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    status
-        .lines()
-        .find_map(|line| u32::from_str_radix(line.strip_prefix("Umask:")?.trim(), 8).ok())
-        .unwrap_or(USUAL_UMASK)
+    let octal = job_files::processes::status_field(std::process::id(), "Umask:", 0);
+    octal.and_then(|octal| u32::from_str_radix(&octal, 8).ok()).unwrap_or(USUAL_UMASK)
 }
 
 /// Empty if the file is missing or large.

@@ -47,9 +47,8 @@ fn lacks_files(process: u32) -> bool {
 }
 
 fn free_files(process: u32) -> io::Result<usize> {
-    let limits = std::fs::read_to_string(format!("/proc/{process}/limits"))?;
-    let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files")?.split_whitespace().next());
-    let limit: usize = limit.and_then(|limit| limit.parse().ok()).unwrap_or(usize::MAX);
+    let limit = job_files::processes::limits(process)?.max_open_files.soft_limit;
+    let limit = job_files::processes::finite(limit).map_or(usize::MAX, |limit| limit as usize);
     let open = std::fs::read_dir(format!("/proc/{process}/fd"))?.count();
     Ok(limit.saturating_sub(open))
 }

@@ -337,11 +337,10 @@ fn end_build(bytes: &[u8]) {
     }
 }
 
-/// The start time of the process in clock ticks since boot. It is field 22 of the file, counted from the end of the
-/// name, because the name may contain any characters.
+/// The start time of the process in clock ticks since boot.
 fn started(pid: i32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
+    let stat = job_files::processes::stat(pid.try_into().ok()?).ok()?;
+    Some(stat.starttime)
 }
 
 pub(super) fn unix_s(time: SystemTime) -> u64 {

@@ -4,6 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use procfs_core::process::MountInfo;
+use procfs_core::{FromRead as _, ProcessCGroup, ProcessCGroups};
+
 /// Maximum size of a limit file in bytes. It contains only one or two numbers.
 const LIMIT_FILE_MAX: usize = 4096;
 /// Larger values mean that there is no limit. Version 1 uses 2^63, rounded down to a page, and real limits are always
@@ -145,17 +148,14 @@ impl Cgroups {
 /// Combines `/proc/self/cgroup` with `/proc/self/mountinfo`.
 fn hierarchies(root: &Path, membership: &str, mounts: &str) -> Vec<Hierarchy> {
     let mut found = Vec::new();
-    for line in membership.lines() {
-        let mut fields = line.splitn(3, ':');
-        let (Some(_), Some(names), Some(path)) = (fields.next(), fields.next(), fields.next()) else { continue };
-        let controllers: Vec<String> = names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
-        let Some((mount_root, mount_point)) = mounts.lines().find_map(|line| mount_of(line, &controllers)) else {
+    for ProcessCGroup { controllers, pathname, .. } in parse_membership(membership) {
+        let Some((mount_root, mount_point)) = mount_of(mounts, &controllers) else {
             continue;
         };
         let mount = root.join(mount_point.trim_start_matches('/'));
         // In a container, the mount may start at the own cgroup, or the path may be outside the namespace. In both
         // cases, only the mount point is visible.
-        let below = Path::new(path).strip_prefix(&mount_root).unwrap_or(Path::new(""));
+        let below = Path::new(&pathname).strip_prefix(&mount_root).unwrap_or(Path::new(""));
         let leaves = below.components().any(|part| matches!(part, std::path::Component::ParentDir));
         let group = if leaves { mount.clone() } else { mount.join(below) };
         let group = if group.is_dir() { group } else { mount.clone() };
@@ -164,19 +164,26 @@ fn hierarchies(root: &Path, membership: &str, mounts: &str) -> Vec<Hierarchy> {
     found
 }
 
-/// Returns the root and the mount point if this line of mountinfo describes the hierarchy of `controllers`.
-fn mount_of(line: &str, controllers: &[String]) -> Option<(String, String)> {
-    let (left, right) = line.split_once(" - ")?;
-    let mut left = left.split(' ').skip(3);
-    let (mount_root, mount_point) = (unescape(left.next()?), unescape(left.next()?));
-    let mut right = right.split(' ');
-    let (kind, options) = (right.next()?, right.nth(1).unwrap_or(""));
-    let matches = if controllers.is_empty() {
-        kind == "cgroup2"
-    } else {
-        kind == "cgroup" && controllers.iter().all(|name| options.split(',').any(|option| option == name))
-    };
-    matches.then_some((mount_root, mount_point))
+/// The cgroups in the text of `/proc/PID/cgroup`. That of version 2 has no controllers.
+fn parse_membership(text: &str) -> Vec<ProcessCGroup> {
+    match ProcessCGroups::from_read(text.as_bytes()) {
+        Ok(groups) => groups.0,
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the cgroups of a process");
+            Vec::new()
+        }
+    }
+}
+
+/// The root and the mount point of the hierarchy of `controllers`, from the text of `/proc/PID/mountinfo`.
+pub(crate) fn mount_of(mounts: &str, controllers: &[String]) -> Option<(String, String)> {
+    let kind = if controllers.is_empty() { "cgroup2" } else { "cgroup" };
+    let mount = mounts
+        .lines()
+        .flat_map(MountInfo::from_line)
+        .filter(|mount| mount.fs_type == kind)
+        .find(|mount| controllers.iter().all(|name| mount.super_options.contains_key(name)))?;
+    Some((unescape(&mount.root), unescape(&mount.mount_point.to_string_lossy())))
 }
 
 /// mountinfo contains spaces and backslashes as octal numbers.

@@ -6,6 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use job_files::processes;
+
 use super::{Owners, numbered};
 
 /// Access times are whole seconds, and are seen a moment later. Input that is younger has happened just now.
@@ -48,9 +50,7 @@ impl Terminals {
         let of_people = |pid: u32| {
             terminal_of(pid).filter(|device| changed.iter().any(|(it, _)| it == device) && !(owners.is_job)(pid))
         };
-        let processes = numbered(Path::new("/proc"), "");
-        let pids = processes.iter().filter_map(|path| path.file_name()?.to_str()?.parse().ok());
-        let devices: Vec<u64> = pids.filter_map(of_people).collect();
+        let devices: Vec<u64> = processes::ids().ok()?.into_iter().filter_map(of_people).collect();
         let now_s = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs()).ok()?;
         let ages =
             changed.iter().filter(|(device, _)| devices.contains(device)).map(|(_, at)| now_s.saturating_sub(*at));
@@ -59,9 +59,7 @@ impl Terminals {
     }
 }
 
-/// The device number of the controlling terminal: field 7 of `/proc/PID/stat`.
+/// The device number of the controlling terminal.
 fn terminal_of(pid: u32) -> Option<u64> {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let after_name = std::str::from_utf8(stat.rsplit(|&byte| byte == b')').next()?).ok()?;
-    after_name.split_ascii_whitespace().nth(4)?.parse().ok()
+    processes::stat(pid).ok()?.tty_nr.try_into().ok()
 }

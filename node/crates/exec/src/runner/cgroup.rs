@@ -282,15 +282,9 @@ fn is_spare_of_exited_runner(name: &str) -> bool {
 /// The directory of this process's cgroup. If this is already `fnode-node`, the directory of its parent.
 fn own_group(mountinfo: &str, cgroup: &str) -> Option<PathBuf> {
     let own = cgroup.lines().find_map(|line| line.strip_prefix("0::"))?;
-    let (mounted, mount_point) = mountinfo.lines().find_map(|line| {
-        // `id parent device ROOT MOUNT_POINT options … - TYPE source options`
-        let (before, after) = line.split_once(" - ")?;
-        let mut fields = before.split(' ').skip(3);
-        let (root, point) = (fields.next()?, fields.next()?);
-        after.starts_with("cgroup2 ").then_some((root, point))
-    })?;
+    let (mounted, mount_point) = crate::inventory::cgroup::mount_of(mountinfo, &[])?;
     let inside = Path::new(own).strip_prefix(mounted).ok()?;
-    let path = Path::new(mount_point).join(inside);
+    let path = Path::new(&mount_point).join(inside);
     if path.ends_with(NODE_GROUP) { path.parent().map(Path::to_owned) } else { Some(path) }
 }
 

@@ -150,9 +150,7 @@ pub(crate) fn lock_limit(pid: u32) -> Option<u64> {
     };
     // In containers, root usually lacks CAP_SYS_RESOURCE, which the call needs for processes of other users.
     if limit.is_none() && io::Error::last_os_error().raw_os_error() == Some(libc::EPERM) && geteuid().is_root() {
-        let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
-        let line = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
-        return line.split_ascii_whitespace().nth(1)?.parse().ok();
+        return job_files::processes::lock_limit(pid.unsigned_abs());
     }
     limit
 }

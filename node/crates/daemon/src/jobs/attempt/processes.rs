@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use job_files::processes::{ProcessVariables, lock_limit};
 use proto::{AttemptId, JobId};
 use rules::effects::core_io::Run;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -184,9 +185,8 @@ impl JobProcesses {
     /// and limits, but they have the variables of their job.
     pub(crate) fn is_of_any_job(&self, pid: u32) -> bool {
         let runner = lock(&self.known).runner;
-        let is_marked = |all: Vec<u8>| all.split(|&byte| byte == 0).any(|one| one.starts_with(b"FNODE_JOB_ID="));
         ancestors(pid).any(|process| Some(process) == runner)
-            || fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_marked)
+            || ProcessVariables::read(pid).is_ok_and(|variables| variables.get("FNODE_JOB_ID").is_some())
     }
 
     /// The attempt of this node to which a process belongs.
@@ -277,13 +277,7 @@ fn ancestors(pid: u32) -> impl Iterator<Item = ProcessId> {
 /// process has the same one.
 fn tag_of(pid: u32) -> Option<u64> {
     let own = rustix::process::getrlimit(rustix::process::Resource::Locks).maximum;
-    lock_limit(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?).filter(|&limit| Some(limit) != own)
-}
-
-/// The hard limit on file locks in the text of `/proc/PID/limits`. `None` if it is unlimited.
-fn lock_limit(limits: &str) -> Option<u64> {
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
-    line.split_ascii_whitespace().nth(1)?.parse().ok()
+    lock_limit(pid).filter(|&limit| Some(limit) != own)
 }
 
 fn user_of(pid: u32) -> Option<u32> {
@@ -293,21 +287,6 @@ fn user_of(pid: u32) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_limit_on_file_locks_is_read() {
-        let table = |limit| {
-            format!(
-                "Limit                     Soft Limit           Hard Limit           Units     \n\
-                Max address space         unlimited            unlimited            bytes     \n\
-                Max file locks            {limit}  locks     \n"
-            )
-        };
-        assert_eq!(lock_limit(&table("unlimited            unlimited          ")), None);
-        assert_eq!(lock_limit(&table("7                    4611686018427387905")), Some(4_611_686_018_427_387_905));
-        let own = fs::read_to_string("/proc/self/limits").unwrap();
-        assert_eq!(lock_limit(&own), rustix::process::getrlimit(rustix::process::Resource::Locks).maximum);
-    }
 
     #[tokio::test]
     async fn a_process_that_has_connected_and_ended_is_noticed() {

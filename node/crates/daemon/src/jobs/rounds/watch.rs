@@ -100,12 +100,8 @@ async fn are_others_still(run: &LocalAttempt, limit: Duration) -> bool {
 fn look(run: &LocalAttempt) -> Duration {
     let (storing, home, now) = (&run.state, &run.context.home, Instant::now());
     let processes = processes(run);
-    let read = |file: &'static str| {
-        processes
-            .iter()
-            .map(move |row| std::fs::read_to_string(format!("/proc/{}/{file}", row.id.pid)).unwrap_or_default())
-    };
-    let is_frozen = read("stat").any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T')));
+    let is_frozen =
+        processes.iter().flat_map(|row| job_files::processes::stat(row.id.pid)).any(|stat| stat.state == 'T');
     let (ticks, len) = (processes.iter().map(|row| row.cpu_ticks).sum(), log_len(&log_path(home, run.attempt)));
     let mut activity = lock(&storing.rank.activity);
     let (at, ticks_before, len_before) = *activity.compared.get_or_insert((now, ticks, u64::MAX));
@@ -118,11 +114,15 @@ fn look(run: &LocalAttempt) -> Duration {
     }
     if let Some(meeting) = storing.rank.meeting.get().filter(|_| !activity.is_meeting_settled) {
         activity.is_meeting_settled = is_port_used(meeting.port);
-        let is_framework = |maps: String| maps.contains("libtorch") || maps.contains("jaxlib");
-        activity.uses_framework = activity.uses_framework || read("maps").any(is_framework);
+        activity.uses_framework = activity.uses_framework || processes.iter().any(|row| has_framework(row.id.pid));
     }
     activity.frozen_since = is_frozen.then(|| activity.frozen_since.unwrap_or(now));
     activity.frozen_since.map_or(Duration::ZERO, |since| now - since)
+}
+
+fn has_framework(pid: u32) -> bool {
+    let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+    maps.contains("libtorch") || maps.contains("jaxlib")
 }
 
 /// Also true for a minute after the last connection was closed.

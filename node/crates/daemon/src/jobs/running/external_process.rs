@@ -12,7 +12,6 @@
 use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -59,12 +58,8 @@ pub fn end_pipe(track: &Path) -> PathBuf {
 /// # Errors
 /// The process has ended, or the disk is full.
 pub fn note_git_variables(track: &Path, pid: u32) -> io::Result<()> {
-    let variables = std::fs::read(format!("/proc/{pid}/environ"))?;
-    let user = GitVariables::read(|name| {
-        let mut all = variables.split(|&byte| byte == 0);
-        let value = all.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
-        Some(OsString::from_vec(value.to_vec()))
-    });
+    let variables = job_files::processes::ProcessVariables::read(pid)?;
+    let user = GitVariables::read(|name| variables.get(name));
     job_files::append_to(&track.with_file_name(GIT_VARIABLES), 0o644)?.write_all(codec::to_text(&user).as_bytes())
 }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use exec::process::{ProcessRow, ProcessTable, signal};
 use exec::protocol::Started;
+use job_files::processes::stat;
+use procfs_core::process::StatFlags;
 use proto::ending::StopCause;
 use proto::model::job_options::TimeoutWarning;
 use rustix::process::Signal;
@@ -18,8 +20,6 @@ use crate::jobs::attempt::layout::{is_mounted, note_in_log};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 
-/// The flag of a process that has not run another program since its parent forked it (`PF_FORKNOEXEC`).
-const ONLY_FORKED: u64 = 0x40;
 /// While no process handles the signal, the job may still be starting.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A user may change the timeout while the job runs.
@@ -89,24 +89,15 @@ pub(super) fn of_program(run: &LocalAttempt, started: Started) -> Vec<ProcessRow
     processes
 }
 
-fn of_process(pid: u32, file: &str) -> String {
-    std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
-}
-
 /// Whether the process has a handler for the signal, or waits for it.
 fn handles(row: &ProcessRow, signal: u8) -> bool {
-    let status = of_process(row.id.pid, "status");
-    let masks = status.lines().filter_map(|line| line.strip_prefix("SigCgt:").or_else(|| line.strip_prefix("SigBlk:")));
-    masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).any(|mask| mask >> (signal - 1) & 1 == 1)
+    stat(row.id.pid).is_ok_and(|stat| (stat.sigcatch | stat.blocked) >> (signal - 1) & 1 == 1)
 }
 
 fn is_only_forked(row: &ProcessRow) -> bool {
-    let stat = of_process(row.id.pid, "stat");
-    let flags = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(6)?.parse::<u64>().ok());
-    flags.is_some_and(|flags| flags & ONLY_FORKED != 0)
+    stat(row.id.pid).is_ok_and(|stat| stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0)
 }
 
 fn is_init(pid: u32) -> bool {
-    let name = of_process(pid, "comm");
-    name.contains("init") || name.starts_with("tini")
+    stat(pid).is_ok_and(|stat| stat.comm.contains("init") || stat.comm.starts_with("tini"))
 }

@@ -10,7 +10,7 @@ use rustix::net::{RecvFlags, recv};
 
 use super::plan::{WarmKey, WarmPlan};
 use super::server::send;
-use crate::process::{ProcessRow, read_small};
+use crate::process::ProcessRow;
 use crate::protocol::ProcessId;
 
 /// Maximum number of jobs in one process. It limits leaks that are not measured, such as those of descriptors.
@@ -90,8 +90,9 @@ impl ReusableProcess {
 /// False if the kernel does not list children.
 fn has_no_children(row: ProcessRow) -> bool {
     let pid = row.id.pid;
-    let is_childless =
-        |thread: &str| read_small(&format!("/proc/{pid}/task/{thread}/children")).is_ok_and(|it| it.is_empty());
+    let is_childless = |thread: &str| {
+        job_files::processes::read(pid, &format!("task/{thread}/children")).is_ok_and(|it| it.is_empty())
+    };
     if row.threads == 1 {
         return is_childless(&pid.to_string());
     }
