@@ -1,4 +1,5 @@
-//! Puts values into the words of a command, so that a shell never runs them. Sweeps and pipelines use this.
+//! Puts values into the words of a command, so that a shell never runs them. Sweeps and pipelines use this, and
+//! all other code uses its quotes.
 //!
 //! In the script of `sh -c`, a value with special characters is assigned to a variable, and the script gets a reference
 //! to that. A shell does not parse what a variable contains. So the value stays text even where this file misjudges the
@@ -59,7 +60,7 @@ impl Inserter {
         if self.quoting.get(at) == Some(&Quoting::Bare) {
             return words.iter().map(|word| self.value(at, word)).collect::<Vec<_>>().join(" ");
         }
-        self.value(at, &words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "))
+        self.value(at, &join(words))
     }
 
     /// The text that stands for the content of a variable. `None` where no shell would replace it.
@@ -80,13 +81,20 @@ impl Inserter {
 }
 
 /// Whether a shell takes `word` as it is, with or without quotes.
-#[must_use]
-pub fn is_plain(word: &str) -> bool {
+fn is_plain(word: &str) -> bool {
     !word.is_empty() && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=+.,/:@%".contains(letter))
 }
 
-fn quote(word: &str) -> String {
+/// One word for a POSIX shell. `shlex` would also quote `--lr=0.1`, and so change the commands that are stored and shown.
+#[must_use]
+pub fn quote(word: &str) -> String {
     if is_plain(word) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// Joins words, with quotes where a shell needs them.
+pub fn join(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let quoted: Vec<String> = words.into_iter().map(|word| quote(word.as_ref())).collect();
+    quoted.join(" ")
 }
 
 /// The place of the script in a command such as `env A=1 bash -euo pipefail -c SCRIPT`.

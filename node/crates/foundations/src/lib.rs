@@ -21,7 +21,6 @@ mod scaffold;
 mod sdk_request;
 mod serve;
 mod server;
-mod split;
 mod submission;
 mod submit;
 mod worker_image;

@@ -14,7 +14,6 @@ use crate::error::AtlasError;
 use crate::job_config::{self, JobConfig};
 use crate::job_values::JobValues;
 use crate::params::{self, AtlasParams};
-use crate::split::split;
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
 use cli::args::SubmitArgs;
@@ -333,9 +332,14 @@ fn unless_replaced(program: Vec<String>, command: &[String]) -> Vec<String> {
     if is_script(&program) && is_script(command) { Vec::new() } else { program }
 }
 
+/// `#` begins no comment, as in Foundations: `--color #fff --lr 3` has four arguments.
 fn split_command(text: &str) -> Result<Vec<String>, AtlasError> {
-    split(text)
-        .ok_or_else(|| CliError::usage(format!("{text:?} has a quote that is not closed"), "close the quote").into())
+    // Unicode reserves this character for the internal use of programs.
+    const HIDDEN_HASH: &str = "\u{ffff}";
+    let Some(words) = shlex::split(&text.replace('#', HIDDEN_HASH)) else {
+        return Err(CliError::usage(format!("{text:?} has a quote that is not closed"), "close the quote").into());
+    };
+    Ok(words.iter().map(|word| word.replace(HIDDEN_HASH, "#")).collect())
 }
 
 fn check_directory(given: &Path) -> Result<PathBuf, AtlasError> {
@@ -660,5 +664,10 @@ mod tests {
         );
         let refused = arguments(&request("a/b")).unwrap_err().to_string();
         assert!(refused.contains("\"a/b\" cannot name a project") && !refused.contains('\n'), "{refused}");
+    }
+
+    #[test]
+    fn a_hash_in_a_command_begins_no_comment() {
+        assert_eq!(split_command("--color #fff 'a #b'").unwrap(), ["--color", "#fff", "a #b"]);
     }
 }

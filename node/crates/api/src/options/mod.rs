@@ -7,7 +7,7 @@ mod table;
 pub mod values;
 
 use clap::{ArgMatches, Command};
-use proto::text::shell::is_plain;
+use proto::text::shell;
 
 use crate::error::ErrorBody;
 use crate::submit::SubmitRequest;
@@ -272,15 +272,8 @@ impl Options {
         let words = self.words();
         let options = words.iter().flat_map(|word| word.splitn(if word.contains("=-") { 1 } else { 2 }, '='));
         let command = command.first().map(|_| "--").into_iter().chain(command.iter().map(String::as_str));
-        shell_line(["fnode", "submit"].into_iter().chain(options).chain(command))
+        shell::join(["fnode", "submit"].into_iter().chain(options).chain(command))
     }
-}
-
-/// Joins words, with quotes where a shell needs them.
-pub fn shell_line<'a>(words: impl Iterator<Item = &'a str>) -> String {
-    let quoted =
-        |word: &str| if is_plain(word) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) };
-    words.map(quoted).collect::<Vec<_>>().join(" ")
 }
 
 fn has(names: &str, name: &str) -> bool {

@@ -303,7 +303,7 @@ options! {
             job.checkpoint.iter().chain(&job.more_checkpoints).cloned()
         ),
         /// Arguments that the command also gets after a checkpoint was restored, for example '--resume last.pt'
-        "resume-args" "ARGUMENTS" => field!(resume_args, values::arguments, |all: &Vec<String>| super::shell_line(all.iter().map(String::as_str))),
+        "resume-args" "ARGUMENTS" => field!(resume_args, values::arguments, proto::text::shell::join),
         /// Time to save between SIGTERM and SIGKILL when the job is stopped, moved or timed out [default: 10s]
         "grace" "DURATION" => optional!(grace_s, values::seconds, seconds_text),
         /// Send a signal before the timeout, for example USR1@10m. A job that has got it never counts as completed

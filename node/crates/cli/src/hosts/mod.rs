@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Parser as _;
 use hyper::Method;
 use indicatif::{ProgressBar, ProgressStyle};
+use proto::text::shell;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
@@ -67,9 +68,9 @@ pub(crate) async fn add(mut client: Client, args: &AddNodeArgs, output: Printer)
         me.cluster,
         me.id,
         args.timeout.as_secs().to_string(),
-        quoted(&args.options),
+        shell::join(&args.options),
     ];
-    let mut installer = Installer { client, args, program, remote_command: format!("sh -c {}", quoted(&words)) };
+    let mut installer = Installer { client, args, program, remote_command: format!("sh -c {}", shell::join(&words)) };
     let mut hosts = Vec::new();
     // One after the other, because ssh may ask for a password, and an upgrade must not stop all nodes at once.
     for host in &args.hosts {
@@ -109,11 +110,6 @@ fn check_options(args: &AddNodeArgs) -> Result<(), CliError> {
             Err(CliError::usage(line, "after --, write options of fnode start"))
         }
     }
-}
-
-/// The words for a POSIX shell.
-fn quoted(words: &[String]) -> String {
-    words.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect::<Vec<_>>().join(" ")
 }
 
 impl Installer<'_> {

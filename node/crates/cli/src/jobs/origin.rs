@@ -86,7 +86,7 @@ fn details(OriginJob { job, submitted_unix_ms, sources, more_sources }: &OriginJ
     submitted.extend((*more_sources > 0).then(|| format!("files of {}", counted(*more_sources, "more job"))));
     [
         ("user", format!("{}, in project {}, {}", job.user, job.project, date(*submitted_unix_ms))),
-        ("command", api::options::shell_line(job.command.iter().map(String::as_str))),
+        ("command", proto::text::shell::join(&job.command)),
         ("code", code_text(job)),
         ("data", links_text(&job.read)),
         ("inputs", lines(false).join("\n")),

@@ -105,8 +105,8 @@ pub fn curl_line(details: &ServiceDetails) -> String {
         Value::Object(values.collect::<Map<_, _>>()).to_string()
     };
     let body = Some(body(true)).filter(|body| body.len() <= EXAMPLE_MAX).unwrap_or_else(|| body(false));
-    let body = body.replace('\'', r"'\''");
-    format!("curl{token} {url}/{} -H 'Content-Type: application/json' -d '{body}'", entrypoint.name)
+    let body = proto::text::shell::quote(&body);
+    format!("curl{token} {url}/{} -H 'Content-Type: application/json' -d {body}", entrypoint.name)
 }
 
 fn replica_counts(service: &ServiceInfo) -> String {

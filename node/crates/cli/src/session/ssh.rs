@@ -51,8 +51,7 @@ pub(crate) fn config(client: &Client, output: Printer) -> Result<Exit, CliError>
 /// An absolute path as a word of a `ProxyCommand`, which `ssh` expands and passes to a shell.
 fn quoted(path: &Path) -> String {
     let text = std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string().replace('%', "%%");
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    proto::text::shell::quote(&text)
 }
 
 pub(crate) async fn proxy(mut client: Client, args: SshProxyArgs) -> Result<Exit, CliError> {

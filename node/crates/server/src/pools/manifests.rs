@@ -6,25 +6,22 @@ use serde_json::Value;
 
 use super::engine::{Action, LocalPool, MachineSetup};
 use super::{kubernetes, skypilot};
+use proto::text::shell::quote;
 
 /// Sets the variables from the file `$2`.
 const READ_TICKET_FILE: &str = "fnode_exports=$(tail -n +2 \"$2\") || exit; eval \"$fnode_exports\"; ";
 
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 /// The only private thing that a machine gets, as in the Secret of Kubernetes. So the values of the pool's variables
 /// follow the ticket, and are in no command, script or manifest.
 pub(super) fn ticket_file(ticket: &str, setup: &MachineSetup) -> String {
-    let exports = setup.env.iter().map(|(name, value)| format!("\nexport {name}={}", quoted(value)));
+    let exports = setup.env.iter().map(|(name, value)| format!("\nexport {name}={}", quote(value)));
     format!("{ticket}{}", String::from_iter(exports))
 }
 
 /// A shell script that runs the program `$1` with the [`ticket_file`] `$2`.
 pub(super) fn node_command(local: &LocalPool, allocation: &str) -> String {
     let LocalPool { pool, setup, .. } = local;
-    let labels = pool.labels.iter().map(|(key, value)| format!(" {}", quoted(&format!("--label={key}={value}"))));
+    let labels = pool.labels.iter().map(|(key, value)| format!(" {}", quote(&format!("--label={key}={value}"))));
     let Pool { name, time_s, idle_exit_s, gpus, .. } = pool;
     let (cpus, memory_mb, labels) =
         (crate::explain::cpus(pool.cpu_milli), pool.memory.0 >> 20, String::from_iter(labels));

@@ -48,7 +48,7 @@ struct DryRun {
 
 impl ScriptReport {
     fn options_text(&self) -> String {
-        api::options::shell_line(self.options.iter().map(String::as_str))
+        proto::text::shell::join(&self.options)
     }
 
     /// For callers that must return a job.

@@ -66,8 +66,8 @@ fn python_alone(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<BTreeMap<String,
     let found = jobs.environments.interpreter(version, is_for_others);
     let found = found.map_err(|error| StartFailure::Environment(error.to_string()))?;
     let bin = attempt_dir(&run.context.home, run.attempt).join("bin");
-    let quoted = found.display().to_string().replace('\'', r"'\''");
-    let script = format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n");
+    let quoted = proto::text::shell::quote(&found.to_string_lossy());
+    let script = format!("#!/bin/sh\nexec {quoted} \"$@\"\n");
     let write = || {
         std::fs::create_dir_all(&bin)?;
         for name in ["python".to_owned(), "python3".to_owned(), format!("python{version}")] {

@@ -63,11 +63,12 @@ pub(crate) fn with_docker(home: &Home, mut env: BTreeMap<String, String>) -> BTr
 
 /// Jobs may be running the earlier script, so it is replaced at once.
 fn write_docker(own: &Path, real: &str) -> io::Result<()> {
-    let (new, real) = (own.join(".docker"), real.replace('\'', r"'\''"));
+    let new = own.join(".docker");
+    let docker = proto::text::shell::quote(&format!("{real}/docker"));
     fs::create_dir_all(own)?;
     fs::write(
         &new,
-        format!("#!/bin/sh\n_docker='{real}/docker' _fixed={ROOT} _mounts={MOUNTS_DIR}\n{}", include_str!("docker.sh")),
+        format!("#!/bin/sh\n_docker={docker} _fixed={ROOT} _mounts={MOUNTS_DIR}\n{}", include_str!("docker.sh")),
     )?;
     [own, &new].iter().try_for_each(|path| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))?;
     fs::rename(new, own.join("docker"))

@@ -162,7 +162,7 @@ pub(crate) async fn rerun(
 /// The job of a run with a session would wait for a client that never comes.
 fn check_input(id: proto::JobId, spec: &proto::GroupSpec) -> Result<(), ErrorBody> {
     let Some(command) = api::job::session::command_of_run(spec) else { return Ok(()) };
-    let command = api::options::shell_line(command.iter().map(String::as_str));
+    let command = proto::text::shell::join(command);
     let hint = format!("use fnode run -i or -it again, or run it without input: fnode job rerun {id} -- {command}");
     Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} got its input from its user"), hint))
 }
