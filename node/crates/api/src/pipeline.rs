@@ -257,12 +257,6 @@ impl PipelineRequest {
     }
 }
 
-/// The key of a step that was probably meant instead of the unknown one.
-pub fn nearest_key<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let (distance, key) = known.map(|key| (strsim::osa_distance(key, unknown), key)).min()?;
-    (distance <= unknown.len().div_ceil(3)).then_some(key)
-}
-
 impl StepStatus {
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -252,7 +252,7 @@ fn variable(value: &Value, place: &str, name: &str) -> Result<String, ConfigErro
 }
 
 fn suggestion(key: &str, known: &[&str]) -> String {
-    nearest(key, known).map(|near| format!(", did you mean `{near}`?")).unwrap_or_default()
+    nearest(key, known.iter().copied()).map(|near| format!(", did you mean `{near}`?")).unwrap_or_default()
 }
 
 #[cfg(test)]

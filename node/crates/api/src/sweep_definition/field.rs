@@ -148,19 +148,15 @@ impl<'a> Field<'a> {
 
 /// A hint for a word that is not among the `known` ones.
 pub(super) fn suggest(word: &str, known: &[impl AsRef<str>]) -> String {
-    let (word, known) = (shorten(word).to_lowercase(), known.iter().map(AsRef::as_ref));
-    let distance = |other: &str| match shorten(other).to_lowercase() {
-        nested if nested.ends_with(&format!(".{word}")) => 1,
-        other => strsim::osa_distance(&word, &other),
-    };
-    match known.clone().map(|other| (distance(other), other)).min() {
-        Some((distance, nearest)) if distance <= word.len().div_ceil(3) => format!("did you mean {}?", quoted(nearest)),
-        Some(_) => {
-            let more = if known.len() > LISTED_MAX { ", …" } else { "" };
-            format!("use one of: {}{more}", known.take(LISTED_MAX).map(shorten).collect::<Vec<_>>().join(", "))
-        }
-        None => "add it to parameters".to_owned(),
+    let known = known.iter().map(AsRef::as_ref);
+    if let Some(meant) = crate::text::near::nearest(word, known.clone()) {
+        return format!("did you mean {}?", quoted(meant));
     }
+    if known.len() == 0 {
+        return "add it to parameters".to_owned();
+    }
+    let more = if known.len() > LISTED_MAX { ", …" } else { "" };
+    format!("use one of: {}{more}", known.take(LISTED_MAX).map(shorten).collect::<Vec<_>>().join(", "))
 }
 
 pub(super) fn shown(value: &Value) -> String {

@@ -1,41 +1,30 @@
-//! Suggestions for misspelled names. The similarity is that of Python's `difflib`, so that this program and the
-//! Python package suggest the same name. It is twice the number of common characters, in order, divided by the length
-//! of both texts (Ratcliff and Obershelp 1988).
+//! Suggestions for misspelled names, for all messages that ask "did you mean".
 
-/// Minimum similarity of a suggestion.
-const CUTOFF: f64 = 0.6;
+/// Longer texts are no names. They are not compared, because the time grows with the product of both lengths.
+const NAME_BYTES_MAX: usize = 256;
 
-/// The name in `known` that is most similar to `given`. `None` if no name is similar.
-pub fn nearest<'a>(given: &str, known: &[&'a str]) -> Option<&'a str> {
-    let rated = known.iter().map(|word| (ratio(word, given), *word)).filter(|(ratio, _)| *ratio >= CUTOFF);
-    rated.max_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(b.1))).map(|(_, word)| word)
+/// The name in `known` that is most similar to `given`, in any case. `None` if each needs more edits than a third of the
+/// letters of `given`.
+pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    if given.is_empty() || given.len() > NAME_BYTES_MAX {
+        return None;
+    }
+    let given = given.to_lowercase();
+    let names = known.into_iter().filter(|name| name.len() <= NAME_BYTES_MAX);
+    // The shorter name wins a tie: `gpu` means `gpus`, and not `gpu-memory`.
+    let (edits, _, name) = names.map(|name| (distance(&given, &name.to_lowercase()), name.len(), name)).min()?;
+    (edits <= given.chars().count().div_ceil(3)).then_some(name)
 }
 
-fn ratio(a: &str, b: &str) -> f64 {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let all = a.len() + b.len();
-    // Names are short. Long texts are not compared, because the algorithm is slow.
-    if all == 0 || b.len() > 256 {
-        return 0.0;
-    }
-    2.0 * common(&a, &b) as f64 / all as f64
+/// The number of edits. Missing words at one end count as one: `gpus` is near `num_gpus`, and `lr` near `optimizer.lr`.
+fn distance(given: &str, name: &str) -> usize {
+    let lacks_start = name.strip_suffix(given).is_some_and(|start| start.ends_with(is_separator));
+    let lacks_end = name.strip_prefix(given).is_some_and(|end| end.starts_with(is_separator));
+    if lacks_start || lacks_end { 1 } else { strsim::osa_distance(given, name) }
 }
 
-/// Length of the longest common substring, plus the common characters before and after it.
-fn common(a: &[char], b: &[char]) -> usize {
-    let (mut best, mut from, mut to) = (0, 0, 0);
-    for at in 0..a.len() {
-        for other in 0..b.len() {
-            let length = a[at..].iter().zip(&b[other..]).take_while(|(a, b)| a == b).count();
-            if length > best {
-                (best, from, to) = (length, at, other);
-            }
-        }
-    }
-    if best == 0 {
-        return 0;
-    }
-    best + common(&a[..from], &b[..to]) + common(&a[from + best..], &b[to + best..])
+fn is_separator(letter: char) -> bool {
+    !letter.is_alphanumeric()
 }
 
 #[cfg(test)]
@@ -45,19 +34,12 @@ mod tests {
     #[test]
     fn a_typing_error_finds_the_intended_name() {
         let known = ["project_name", "log_level", "ram", "num_gpus", "worker"];
-        assert_eq!(nearest("project_nam", &known), Some("project_name"));
-        assert_eq!(nearest("gpus", &known), Some("num_gpus"));
-        assert_eq!(nearest("zzz", &known), None);
-        assert_eq!(nearest("", &known), None);
-    }
-
-    #[test]
-    fn the_similarity_is_that_of_difflib() {
-        // Results of `difflib.SequenceMatcher(None, a, b).ratio()`.
-        for (a, b, wanted) in
-            [("abcd", "bcde", 0.75), ("worker", "wroker", 0.833_333), ("entrypoint", "entry", 0.666_667)]
-        {
-            assert!((ratio(a, b) - wanted).abs() < 1e-6, "{a} {b} {}", ratio(a, b));
-        }
+        assert_eq!(nearest("project_nam", known), Some("project_name"));
+        assert_eq!(nearest("gpus", known), Some("num_gpus"));
+        assert_eq!(nearest("project", known), Some("project_name"));
+        assert_eq!(nearest("Wroker", known), Some("worker"));
+        assert_eq!(nearest("gpu", ["gpu-memory", "gpus"]), Some("gpus"));
+        assert_eq!(nearest("zzz", known), None);
+        assert_eq!(nearest("", known), None);
     }
 }

@@ -66,7 +66,7 @@ fn unknown(entry: &YamlEntry) -> Mistake {
         "deps" | "reads" => Some("files"),
         _ => None,
     };
-    let hint = match of_other_tools.or(api::pipeline::nearest_key(&entry.key, keys)) {
+    let hint = match of_other_tools.or(api::text::near::nearest(&entry.key, keys)) {
         Some(key) => format!("did you mean {}?", key.replace('-', "_")),
         None => format!("use command, {}, or an option of fnode submit", GRAPH_KEYS.join(", ")),
     };

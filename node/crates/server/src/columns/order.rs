@@ -202,9 +202,9 @@ impl SortColumn {
 fn unknown(text: &str, named: Option<(&str, &str)>) -> ErrorBody {
     let message = format!("{text:?} is not a column to sort by");
     let meant = match named {
-        Some((kind, name)) if !name.is_empty() => nearest(kind, &KINDS).map(|kind| format!("{kind}:{name}")),
+        Some((kind, name)) if !name.is_empty() => nearest(kind, KINDS).map(|kind| format!("{kind}:{name}")),
         Some(_) => None,
-        None => nearest(text, &COLUMNS).map(str::to_owned),
+        None => nearest(text, COLUMNS).map(str::to_owned),
     };
     match meant {
         Some(meant) => ErrorBody::bad_input(message, format!("did you mean {meant}?")),
@@ -397,8 +397,7 @@ impl Unseen<'_> {
     }
 
     fn meant(&self) -> Option<&str> {
-        let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
-        nearest(self.name, &names)
+        nearest(self.name, self.names.iter().map(String::as_str))
     }
 }
 
