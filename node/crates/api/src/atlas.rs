@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -251,16 +253,8 @@ pub fn iso(unix_ms: u64) -> String {
 /// Parses a time of the form `mm_dd_YYYY_HH_MM` in UTC. Returns milliseconds since 1970.
 #[must_use]
 pub fn parse_minute(text: &str) -> Option<u64> {
-    let parts: Vec<u64> = text.split('_').map(|part| part.parse().ok()).collect::<Option<_>>()?;
-    let [month @ 1..=12, day @ 1..=31, year @ 1970..=9999, hour @ 0..=23, minute @ 0..=59] = parts[..] else {
-        return None;
-    };
-    // `days_from_civil` of the same paper.
-    let year = if month <= 2 { year - 1 } else { year };
-    let of_year = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
-    let of_era = year % 400 * 365 + year % 400 / 4 - year % 400 / 100 + of_year;
-    let days = (year / 400 * 146_097 + of_era).checked_sub(719_468)?;
-    Some(((days * 24 + hour) * 60 + minute) * 60_000)
+    let time = DateTime::strptime("%m_%d_%Y_%H_%M", text).ok()?;
+    TimeZone::UTC.to_timestamp(time).ok()?.as_millisecond().try_into().ok()
 }
 
 /// Parses a time in UTC: `mm_dd_YYYY_HH_MM`, or ISO 8601 with at least the date (`2026-11-21T18:21:15.123`). Returns
@@ -310,8 +304,9 @@ mod tests {
         assert_eq!(iso(951_782_400_123), "2000-02-29T00:00:00.123000");
         assert_eq!(iso(1_795_285_275_000), "2026-11-21T18:21:15");
         assert_eq!(parse_minute("02_29_2000_00_00"), Some(951_782_400_000));
+        assert_eq!(parse_minute("2_29_2000_0_0"), Some(951_782_400_000));
         assert_eq!(parse_minute("11_21_2026_18_21"), Some(1_795_285_260_000));
-        for wrong in ["", "13_01_2026_00_00", "1_1_1_1_1", "1_1_2026_24_0", "x", "1_1_2026_0"] {
+        for wrong in ["", "13_01_2026_00_00", "02_30_2026_00_00", "1_1_1_1_1", "1_1_2026_24_0", "x", "1_1_2026_0"] {
             assert_eq!(parse_minute(wrong), None, "{wrong}");
         }
         for (text, ms) in [
@@ -326,11 +321,6 @@ mod tests {
         for wrong in ["", "2026", "2026-13-01", "2026-11-21T25:00", "2026-11-21T18:21:61", "2026-11-21T18:21:15+01:00"]
         {
             assert_eq!(parse_time(wrong), None, "{wrong}");
-        }
-        for day in (0..60_000).step_by(17) {
-            let date = iso(day * 86_400_000);
-            let (year, month, d) = (&date[..4], &date[5..7], &date[8..10]);
-            assert_eq!(parse_minute(&format!("{month}_{d}_{year}_0_0")), Some(day * 86_400_000));
         }
     }
 
