@@ -30,11 +30,7 @@ pub const OF_MACHINE: [&str; 9] = [
 #[must_use]
 pub fn is_of_machine(name: &str) -> bool {
     let mut patterns = OF_MACHINE.iter().flat_map(|group| group.split(' '));
-    patterns.any(|pattern| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
-        (Some(end), _) => name.ends_with(end),
-        (None, Some(start)) => name.starts_with(start),
-        (None, None) => name == pattern,
-    })
+    patterns.any(|pattern| crate::text::matches_glob(pattern, name))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::observation::{Aspect, Observation, file_name, matches_glob};
+use super::observation::{Aspect, Observation, file_name};
+use crate::text::matches_glob;
 
 /// With one of these directives, functions or variables, a makefile can look for any name.
 const DIRECTIVES: [&str; 4] = ["define", "load", "-load", "vpath"];

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::blob::FileKind;
 use crate::model::codec::encode_body;
+use crate::text::matches_glob;
 use crate::{ContentId, Manifest, ManifestFile};
 
 /// The start of the names that fnode adds to the top of a bundle. A run by hand does not list them.
@@ -86,15 +87,6 @@ struct Answering<'a> {
     files: &'a SubmittedFiles,
     /// The ranks of the products so far, sorted.
     products: Vec<usize>,
-}
-
-/// Whether `name` matches a glob in which only `*` is special.
-#[must_use]
-pub fn matches_glob(glob: &str, name: &str) -> bool {
-    let Some((first, rest)) = glob.split_once('*') else { return glob == name };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = name.strip_prefix(first).and_then(|name| name.strip_suffix(last));
-    inner.and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }
 
 pub(super) fn result_hash(kind: &FileKind) -> ContentId {
@@ -326,19 +318,5 @@ pub(super) mod tests {
         assert_eq!(differences(&all, "a=1 b=1 out=1", "b=1 a=1 out=1"), []);
         assert_eq!(differences(&all, "a=1 b=1 out=1", "a=1 out=1 b=1"), [(DifferenceKind::Time, "b".into())]);
         assert_eq!(differences(&all[1..], "a=1 b=1 out=1", "out=1 b=1 a=1"), []);
-    }
-
-    #[test]
-    fn a_star_stands_for_any_text() {
-        for (glob, name, expected) in [
-            ("*", "", true),
-            ("a", "ab", false),
-            ("a*a", "a", false),
-            ("a*b*c", "axbxc", true),
-            ("a*b*c", "axc", false),
-            ("*.c", "a.cc", false),
-        ] {
-            assert_eq!(matches_glob(glob, name), expected, "{glob} {name}");
-        }
     }
 }

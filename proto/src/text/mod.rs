@@ -92,6 +92,15 @@ pub fn length(ms: u64) -> String {
     }
 }
 
+/// Whether `name` matches a glob in which only `*` is special.
+#[must_use]
+pub fn matches_glob(glob: &str, name: &str) -> bool {
+    let Some((first, rest)) = glob.split_once('*') else { return glob == name };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = name.strip_prefix(first).and_then(|name| name.strip_suffix(last));
+    inner.and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,6 +164,20 @@ mod tests {
         ] {
             let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
             assert!(explain_json(text, &error).starts_with(start), "{text}: {}", explain_json(text, &error));
+        }
+    }
+
+    #[test]
+    fn a_star_stands_for_any_text() {
+        for (glob, name, expected) in [
+            ("*", "", true),
+            ("a", "ab", false),
+            ("a*a", "a", false),
+            ("a*b*c", "axbxc", true),
+            ("a*b*c", "axc", false),
+            ("*.c", "a.cc", false),
+        ] {
+            assert_eq!(matches_glob(glob, name), expected, "{glob} {name}");
         }
     }
 }

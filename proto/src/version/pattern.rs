@@ -1,5 +1,5 @@
 //! Patterns that select a part of a version. Every node must select the same files for a job, so the rules are here and
-//! do not depend on the version of a library.
+//! do not depend on the version of a library. `globset` would also change stored patterns: its `?` matches one byte.
 
 use super::VersionError;
 
