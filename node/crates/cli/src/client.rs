@@ -506,17 +506,13 @@ fn code_of(status: StatusCode) -> ErrorCode {
     }
 }
 
-/// Whether the versions are compatible: the major version is equal. Since 0.2, releases only add to the API.
+/// Whether both are of the same release, or one is of the release before the other.
 fn is_compatible(daemon: &str, own: &str) -> bool {
-    let parts = |version: &str| {
-        let mut parts = version.split(['.', '-', '+']).map(|part| part.parse::<u32>().ok());
-        (parts.next().flatten(), parts.next().flatten())
+    let release = |version: &str| {
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+        numbers.next().flatten().zip(numbers.next().flatten())
     };
-    match (parts(daemon), parts(own)) {
-        ((Some(0), daemon), (Some(0), own)) => daemon == own || daemon.min(own) >= Some(2),
-        ((Some(daemon), _), (Some(own), _)) => daemon == own,
-        _ => false,
-    }
+    release(daemon).zip(release(own)).is_some_and(|(daemon, own)| daemon.0 == own.0 && daemon.1.abs_diff(own.1) <= 1)
 }
 
 /// Escapes a text for use in a path. Job ids can contain a slash, and names any character.
@@ -540,12 +536,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_compatible_within_a_major_number() {
-        assert!(is_compatible("0.1.0", "0.1.9"));
-        assert!(!is_compatible("0.2.0", "0.1.0"));
-        assert!(is_compatible("0.2.1", "0.3.0"));
-        assert!(is_compatible("1.9.0", "1.0.0"));
-        assert!(!is_compatible("2.0.0", "1.0.0"));
+    fn a_release_is_compatible_with_its_neighbours() {
+        assert!(is_compatible("0.7.9", "0.7.0") && is_compatible("0.6.0", "0.7.0") && is_compatible("0.8.0", "0.7.0"));
+        assert!(!is_compatible("0.5.0", "0.7.0") && !is_compatible("1.7.0", "0.7.0"));
         assert!(!is_compatible("new", "1.0.0"));
     }
 
