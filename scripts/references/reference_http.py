@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import pathlib
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -19,7 +20,8 @@ TIMEOUT_S = 60
 INTRODUCTION = f"""\
 Paths are below `{PREFIX}`, unless they begin with `/api`. A node answers on its Unix socket, and on loopback with
 [a token](../operate/tokens.md#the-token-of-the-node). A failed request gets an [ErrorResponse]({TYPES_PAGE}#errorresponse).
-`GET {PREFIX}/openapi.json` returns the same information for programs.
+`GET {PREFIX}/openapi.json` returns the same information for programs. The routes that it marks with `x-internal` are
+[no promise](../operate/upgrade.md#what-is-promised).
 [MLflow's protocol](../migrate/mlflow.md) and [requests to services](../concepts/service-requests.md) have their own pages."""
 
 
@@ -32,7 +34,23 @@ def fetch_document(binary: pathlib.Path) -> Any:
             response = connection.getresponse()
             if response.status != 200:
                 raise Failed(f"openapi.json has status {response.status}; set FNODE_BIN to a build of this checkout")
-            return json.load(response)
+            return _public_part(json.load(response))
+
+
+def _public_part(document: Any) -> Any:
+    """Leaves out the internal routes, and the types that only they use."""
+    paths = {
+        path: {verb: operation for verb, operation in operations.items() if not operation.get("x-internal")}
+        for path, operations in document["paths"].items()
+    }
+    schemas: dict[str, Any] = {}
+    pending = [paths]
+    while pending:
+        for name in re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(pending.pop())):
+            if name not in schemas:
+                schemas[name] = document["components"]["schemas"][name]
+                pending.append(schemas[name])
+    return {"paths": paths, "components": {"schemas": schemas}}
 
 
 def _type(schema: Any, page: str = "") -> str:

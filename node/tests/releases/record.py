@@ -1,4 +1,4 @@
-"""Records what a release offers and stores, from its real program. README.md describes the files."""
+"""Records what a release stores, from its real program. README.md describes the files."""
 
 import argparse
 import json
@@ -8,11 +8,9 @@ import pathlib
 import subprocess
 import sys
 import tarfile
-import tempfile
 
 from node.tests.releases import answers
 from node.tests.releases import history
-from node.tests.releases import names
 from node.tests.releases.nodes import FIRST, HERE, RELEASES, ROOT, SECOND, Nodes, until
 
 # The node records its host, its user and its paths. In these namespaces, none of them is that of the real machine.
@@ -27,14 +25,6 @@ ANONYMOUS = """
 """
 # A node makes these again at its start.
 NOT_STORED = {"run", "sdk", "api.json", "peers.json", "daemon.log", "machine"}
-
-
-def record_names(release, program):
-    with tempfile.TemporaryDirectory() as source:
-        archive = subprocess.check_output(["git", "archive", f"{release}:node/sdk"], cwd=ROOT)
-        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-        found = names.collect(program, source)
-    (HERE / release / "names.json").write_text(names.dumps(found))
 
 
 def record_data(release, program):
@@ -94,7 +84,6 @@ def pack(home, path):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("what", choices=["names", "data"])
     parser.add_argument("release", choices=RELEASES)
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     given = parser.parse_args()
@@ -102,8 +91,6 @@ def main():
     if given.inside:
         return record_data(given.release, pathlib.Path("/tmp/fnode"))
     program = subprocess.check_output([ROOT / "scripts/build-older", given.release], text=True).strip()
-    if given.what == "names":
-        return record_names(given.release, program)
     unshare = ["unshare", "--map-root-user", "--mount", "--uts", "--net", "sh", "-ec", ANONYMOUS, "sh", program]
     python = [f"PYTHONPATH={ROOT / 'scripts'}", sys.executable, "-B", "-m", "node.tests.releases.record"]
     os.execvp("unshare", [*unshare, *python, *sys.argv[1:], "--inside"])

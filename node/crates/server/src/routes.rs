@@ -118,6 +118,7 @@ pub struct Route {
     /// Response body.
     pub response: ResponseKind,
     pub right: Right,
+    pub is_internal: bool,
     body_max: usize,
     handler: MethodRouter<RouterState>,
 }
@@ -174,7 +175,7 @@ impl Route {
         let handler = on(filter, BoxedHandler::new(handler));
         let (query, body, response) = (None, Body::None, ResponseKind::Bytes);
         let prefix = API_PREFIX;
-        Self { method, prefix, path, summary, query, body, response, right, body_max: 0, handler }
+        Self { method, prefix, path, summary, query, body, response, right, is_internal: false, body_max: 0, handler }
     }
 
     pub fn asks<Q: ToSchema>(mut self) -> Self {
@@ -207,6 +208,12 @@ impl Route {
     pub fn gives<A: ToSchema>(mut self) -> Self {
         self.response = ResponseKind::Json(Described::of::<A>);
         self
+    }
+
+    /// Marks a route that only our own programs use. The manual leaves it out, so it may change in any release.
+    #[must_use]
+    pub fn internal(self) -> Self {
+        Self { is_internal: true, ..self }
     }
 
     fn gives_text(self) -> Self {
@@ -279,7 +286,7 @@ fn own_routes() -> Vec<Route> {
     use Method as M;
     let mut events = Route::new(M::GET, "/events", Reader, "Stream events of the cluster", events::events).asks::<EventQuery>();
     events.response = ResponseKind::Events(Described::of::<EventInfo>);
-    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", Reader, "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<FetchOutputsQuery>();
+    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", Reader, "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<FetchOutputsQuery>().internal();
     fetch.response = ResponseKind::Events(Described::of::<FetchEvent>);
     let mut log = Route::new(M::GET, "/jobs/{id}/log", Reader, "Get or follow the log of a job", logs::log).asks::<LogQuery>();
     log.response = ResponseKind::Log(Described::of::<LogEvent>);
@@ -310,12 +317,12 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::DELETE, "/nodes/{node}", Owner, "Remove a node from the cluster permanently", nodes::remove).asks::<RemoveNodeQuery>().gives::<Done>(),
         Route::new(M::PUT, "/nodes/{node}/drained", Owner, "Drain a node, or let it accept jobs again", nodes::drain).takes::<DrainRequest>().gives::<Done>(),
         Route::new(M::PATCH, "/nodes/{node}/labels", Owner, "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
-        Route::new(M::POST, "/bundles", AnyUser, "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(MANIFEST_MAX + 64).gives::<BundleResponse>(),
-        Route::new(M::POST, "/blobs", AnyUser, "Store many small blobs. Each follows its length as 4 bytes in little-endian order", blobs::put_batch).takes_bytes(BATCH_BYTES_MAX).gives::<BlobBatchResponse>(),
-        Route::new(M::POST, "/blob-reads", Reader, "Get many small blobs that are on this node. Each follows its length as 4 bytes in little-endian order", blobs::get_batch).takes::<BlobReadRequest>(),
-        Route::new(M::GET, "/blobs/{id}", Reader, "Get the content of a blob that is on this node", blobs::get),
-        Route::new(M::POST, "/blobs/{id}/check", AnyUser, "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>(),
-        Route::new(M::PUT, "/blobs/{id}", AnyUser, "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),
+        Route::new(M::POST, "/bundles", AnyUser, "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(MANIFEST_MAX + 64).gives::<BundleResponse>().internal(),
+        Route::new(M::POST, "/blobs", AnyUser, "Store many small blobs. Each follows its length as 4 bytes in little-endian order", blobs::put_batch).takes_bytes(BATCH_BYTES_MAX).gives::<BlobBatchResponse>().internal(),
+        Route::new(M::POST, "/blob-reads", Reader, "Get many small blobs that are on this node. Each follows its length as 4 bytes in little-endian order", blobs::get_batch).takes::<BlobReadRequest>().internal(),
+        Route::new(M::GET, "/blobs/{id}", Reader, "Get the content of a blob that is on this node", blobs::get).internal(),
+        Route::new(M::POST, "/blobs/{id}/check", AnyUser, "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>().internal(),
+        Route::new(M::PUT, "/blobs/{id}", AnyUser, "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>().internal(),
         Route::new(M::GET, "/jobs", Reader, "List jobs, the newest first", jobs::list).asks::<JobQuery>().gives::<JobPage>(),
         Route::new(M::POST, "/jobs", AnyUser, "Submit a job or an array", submit::submit).takes::<SubmitRequest>().gives::<SubmitResponse>(),
         Route::new(M::GET, "/jobs/{id}", Reader, "Get a job by id, unique prefix or name. The caller's newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
@@ -325,7 +332,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/wait", Reader, "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
         Route::new(M::POST, "/jobs/{id}/stop", JobUser, "Stop a job", jobs::change::stop_or_interrupt).asks::<api::job::StopQuery>().gives::<Done>(),
         Route::new(M::POST, "/jobs/{id}/rerun", AnyUser, "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>(),
-        Route::new(M::POST, "/jobs/{id}/parts", JobUser, "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/jobs/{id}/parts", JobUser, "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>().internal(),
         Route::new(M::PATCH, "/jobs/{id}/marks", JobUser, "Change the note, the tags and other marks of a job", jobs::change::mark).takes::<MarkRequest>().gives::<Done>(),
         Route::new(M::GET, "/jobs/{id}/outputs", Reader, "List the files that a job created or changed", blobs::outputs).asks::<OutputsQuery>().gives::<Outputs>(),
         fetch,
@@ -337,8 +344,8 @@ fn own_routes() -> Vec<Route> {
         points,
         Route::new(M::GET, "/jobs/{id}/artifacts", Reader, "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
         Route::new(M::GET, "/jobs/{id}/artifacts/{file}", Reader, "Get the content of an artifact", track::artifact),
-        Route::new(M::POST, "/runs", Owner, "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
-        Route::new(M::POST, "/shells", AnyUser, "Store environment variables privately for the jobs of the caller", crate::submission::shells::store).takes::<ShellRequest>().at_most(JSON_MAX + 6 * SHELL_BYTES_MAX).gives::<ShellInfo>(),
+        Route::new(M::POST, "/runs", Owner, "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>().internal(),
+        Route::new(M::POST, "/shells", AnyUser, "Store environment variables privately for the jobs of the caller", crate::submission::shells::store).takes::<ShellRequest>().at_most(JSON_MAX + 6 * SHELL_BYTES_MAX).gives::<ShellInfo>().internal(),
         Route::new(M::GET, "/secrets", AnyUser, "List the secrets of the caller and of its projects", secrets::list).gives::<SecretNames>(),
         Route::new(M::PUT, "/secrets/{name}", AnyUser, "Store a secret of the caller, or as PROJECT/NAME one of a project", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
         Route::new(M::DELETE, "/secrets/{name}", AnyUser, "Delete a secret of the caller or of a project", secrets::remove).gives::<Done>(),
@@ -354,34 +361,34 @@ fn scheduling_routes() -> Vec<Route> {
     ]
 }
 
-/// Routes that the web page needs. Other clients may use them, too.
+/// Routes that the web page needs.
 #[rustfmt::skip]
 fn page_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/overview", Reader, "Get running and waiting jobs with their resources and expected times", overview::show).gives::<Overview>(),
-        Route::new(M::GET, "/overview/ended", Reader, "List the 6 jobs or arrays that ended last, by their end", jobs::ended::list).asks::<EndedQuery>().gives::<JobPage>(),
+        Route::new(M::GET, "/overview", Reader, "Get running and waiting jobs with their resources and expected times", overview::show).gives::<Overview>().internal(),
+        Route::new(M::GET, "/overview/ended", Reader, "List the 6 jobs or arrays that ended last, by their end", jobs::ended::list).asks::<EndedQuery>().gives::<JobPage>().internal(),
         Route::new(M::POST, "/search", Reader, "Filter, sort, group and count all jobs", search::search).takes::<SearchRequest>().gives::<SearchResponse>(),
-        Route::new(M::POST, "/curves", Reader, "Get a range of several metrics of several jobs", curves::read).takes::<CurvesRequest>().gives::<Curves>(),
+        Route::new(M::POST, "/curves", Reader, "Get a range of several metrics of several jobs", curves::read).takes::<CurvesRequest>().gives::<Curves>().internal(),
         Route::new(M::GET, "/jobs/{id}/log/search", Reader, "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),
         Route::new(M::GET, "/jobs/{id}/files", Reader, "List the outputs of a job without fetching them", blobs::output_files).gives::<Outputs>(),
         Route::new(M::GET, "/jobs/{id}/files/{file}", Reader, "Get the content of an output", blobs::output_content),
         Route::new(M::GET, "/jobs/{id}/directory", Reader, "List the directory of a job, even while it runs", directory::list).asks::<DirectoryQuery>().gives::<DirectoryPage>(),
         Route::new(M::GET, "/jobs/{id}/directory/{file}", Reader, "Get a file of a job, even while it runs. The body ends early if the job overwrites the file meanwhile", directory::content).asks::<DirectoryFileQuery>(),
         Route::new(M::GET, "/jobs/{id}/bundle/{file}", Reader, "Get the content of a submitted file", blobs::bundle_content),
-        Route::new(M::POST, "/jobs/{id}/tool", JobUser, "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>(),
-        Route::new(M::POST, "/tensorboards", AnyUser, "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>(),
-        Route::new(M::GET, "/views", Reader, "List the saved views", views::list).gives::<SavedViews>(),
-        Route::new(M::PUT, "/views/{name}", AnyUser, "Save a view", views::put).takes::<SavedView>().gives::<Done>(),
-        Route::new(M::DELETE, "/views/{name}", AnyUser, "Remove a saved view", views::remove).gives::<Done>(),
+        Route::new(M::POST, "/jobs/{id}/tool", JobUser, "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>().internal(),
+        Route::new(M::POST, "/tensorboards", AnyUser, "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>().internal(),
+        Route::new(M::GET, "/views", Reader, "List the saved views", views::list).gives::<SavedViews>().internal(),
+        Route::new(M::PUT, "/views/{name}", AnyUser, "Save a view", views::put).takes::<SavedView>().gives::<Done>().internal(),
+        Route::new(M::DELETE, "/views/{name}", AnyUser, "Remove a saved view", views::remove).gives::<Done>().internal(),
         Route::new(M::GET, "/webhooks", Owner, "List the webhooks", webhooks::list).gives::<Webhooks>(),
         Route::new(M::PUT, "/webhooks/{name}", Owner, "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
         Route::new(M::DELETE, "/webhooks/{name}", Owner, "Remove a webhook", webhooks::remove).gives::<Done>(),
         Route::new(M::POST, "/webhooks/{name}/test", Owner, "Send a test message to a webhook", webhooks::test).gives::<Done>(),
         Route::new(M::POST, "/page/links", Visitor, "Create a link to the web UI, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
-        Route::new(M::POST, "/page/login", Reader, "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>(),
-        Route::new(M::GET, "/page/session", Reader, "Get the person of this session", login::show).gives::<SessionInfo>(),
-        Route::new(M::DELETE, "/page/session", Reader, "End this session", login::log_out).gives::<Done>(),
+        Route::new(M::POST, "/page/login", Reader, "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>().internal(),
+        Route::new(M::GET, "/page/session", Reader, "Get the person of this session", login::show).gives::<SessionInfo>().internal(),
+        Route::new(M::DELETE, "/page/session", Reader, "End this session", login::log_out).gives::<Done>().internal(),
         Route::new(M::DELETE, "/page/sessions", Owner, "End the sessions, links and tokens of a person, or all", login::end_all).asks::<EndSessionsQuery>().gives::<Done>(),
     ]
 }
@@ -444,17 +451,17 @@ fn sweep_routes() -> Vec<Route> {
     vec![
         Route::new(M::GET, "/sweeps", Reader, "List sweeps, the newest first", sweeps::list).asks::<SweepQuery>().gives::<Sweeps>(),
         Route::new(M::POST, "/sweeps", AnyUser, "Start a sweep", control::start).takes::<SweepRequest>().gives::<SubmitResponse>(),
-        Route::new(M::POST, "/sweep-previews", AnyUser, "Check the definition of a sweep and get its first trials", sweeps::preview).takes::<PreviewRequest>().gives::<SweepPreview>(),
+        Route::new(M::POST, "/sweep-previews", AnyUser, "Check the definition of a sweep and get its first trials", sweeps::preview).takes::<PreviewRequest>().gives::<SweepPreview>().internal(),
         Route::new(M::GET, "/sweeps/{id}", Reader, "Get a sweep by id, unique prefix or name", sweeps::show).gives::<SweepDetails>(),
         Route::new(M::GET, "/sweeps/{id}/trials", Reader, "List the trials of a sweep", sweeps::trials).asks::<TrialQuery>().gives::<TrialPage>(),
         Route::new(M::POST, "/sweeps/{id}/pause", JobUser, "Start no further trials", control::pause).gives::<Done>(),
         Route::new(M::POST, "/sweeps/{id}/resume", JobUser, "Continue a paused sweep, or run stopped and failed trials again", control::resume).may_take::<ResumeRequest>().gives::<Done>(),
         Route::new(M::POST, "/sweeps/{id}/stop", JobUser, "Stop a sweep and its running trials", control::stop).gives::<Done>(),
         Route::new(M::POST, "/sweeps/{id}/extend", JobUser, "Add trials to a sweep", control::extend).takes::<ExtendRequest>().gives::<Done>(),
-        Route::new(M::POST, "/jobs/{id}/reports", JobUser, "Report the objective of a trial and ask whether it may go on", sweeps::report).takes::<ReportRequest>().gives::<ReportResponse>(),
+        Route::new(M::POST, "/jobs/{id}/reports", JobUser, "Report the objective of a trial and ask whether it may go on", sweeps::report).takes::<ReportRequest>().gives::<ReportResponse>().internal(),
         Route::new(M::GET, "/journals", Reader, "List the journals, which store Optuna studies", journals::list).gives::<Journals>(),
-        Route::new(M::GET, "/journals/{name}", Reader, "Get the entries of a journal after a cursor", journals::read).asks::<JournalQuery>().gives::<JournalPage>(),
-        Route::new(M::POST, "/journals/{name}", AnyUser, "Append to a journal and get the entries after a cursor", journals::append).takes::<AppendRequest>().gives::<JournalPage>(),
+        Route::new(M::GET, "/journals/{name}", Reader, "Get the entries of a journal after a cursor", journals::read).asks::<JournalQuery>().gives::<JournalPage>().internal(),
+        Route::new(M::POST, "/journals/{name}", AnyUser, "Append to a journal and get the entries after a cursor", journals::append).takes::<AppendRequest>().gives::<JournalPage>().internal(),
         Route::new(M::DELETE, "/journals/{name}", AnyUser, "Delete a journal", journals::remove).gives::<Done>(),
     ]
 }
@@ -486,8 +493,8 @@ fn version_routes() -> Vec<Route> {
             Route::new(M::DELETE, concat!($kind, "/{reference}"), AnyUser, "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>(),
             Route::new(M::POST, concat!($kind, "/{reference}/versions"), AnyUser, "Add a version to a name", change::add).takes::<AddVersionRequest>().gives::<AddVersionResponse>(),
             Route::new(M::POST, concat!($kind, "/{reference}/imports"), Owner, "Store files of this machine for a new version", files::import).takes::<ImportRequest>().gives::<ImportResponse>(),
-            Route::new(M::POST, concat!($kind, "/{reference}/copies"), Visitor, "Wait until this node and another one have the files", files::copy).gives::<CopyResponse>(),
-            Route::new(M::POST, concat!($kind, "/{reference}/uses"), Visitor, "Get a read-only directory with the files, and record the use", files::open).may_take::<UseRequest>().gives::<UseResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/copies"), Visitor, "Wait until this node and another one have the files", files::copy).gives::<CopyResponse>().internal(),
+            Route::new(M::POST, concat!($kind, "/{reference}/uses"), Visitor, "Get a read-only directory with the files, and record the use", files::open).may_take::<UseRequest>().gives::<UseResponse>().internal(),
             Route::new(M::GET, concat!($kind, "/{reference}/files"), Reader, "List the files of a version", files::list).asks::<VersionFilesQuery>().gives::<VersionFiles>(),
             Route::new(M::GET, concat!($kind, "/{reference}/files/{file}"), Reader, "Get the content of a file of a version", files::content),
         ]};
@@ -508,14 +515,14 @@ fn workspace_routes() -> Vec<Route> {
         Route::new(M::POST, "/workspaces/{name}/saves", AnyUser, "Ask a running workspace to save its files now", of::save).gives::<Details>(),
         Route::new(M::POST, "/workspaces/{name}/keep", AnyUser, "Keep an idle workspace running for some time", of::keep).takes::<types::KeepWorkspaceRequest>().gives::<Details>(),
         Route::new(M::POST, "/workspaces/{name}/move", AnyUser, "Stop a workspace and start it on another node", of::start::relocate).may_take::<types::MoveWorkspaceRequest>().gives::<Details>(),
-        Route::new(M::POST, "/workspaces/{name}/links", AnyUser, "Create a link that lets one browser into a workspace", of::browser::link).may_take::<types::WorkspaceLinkRequest>().gives::<types::WorkspaceLink>(),
-        Route::new(M::GET, "/workspaces/{name}/files", AnyUser, "Fetch the files of a save to this node and list them", of::files).asks::<types::WorkspaceFilesQuery>().gives::<Outputs>(),
+        Route::new(M::POST, "/workspaces/{name}/links", AnyUser, "Create a link that lets one browser into a workspace", of::browser::link).may_take::<types::WorkspaceLinkRequest>().gives::<types::WorkspaceLink>().internal(),
+        Route::new(M::GET, "/workspaces/{name}/files", AnyUser, "Fetch the files of a save to this node and list them", of::files).asks::<types::WorkspaceFilesQuery>().gives::<Outputs>().internal(),
     ]
 }
 
 #[rustfmt::skip]
 fn session_routes() -> Vec<Route> {
-    vec![Route::new(Method::POST, "/jobs/{id}/sessions", JobUser, "Enter a running job. The request needs `Upgrade: fnode-session`, and the response has the status 101", jobs::sessions::open).takes::<api::job::session::SessionRequest>()]
+    vec![Route::new(Method::POST, "/jobs/{id}/sessions", JobUser, "Enter a running job. The request needs `Upgrade: fnode-session`, and the response has the status 101", jobs::sessions::open).takes::<api::job::session::SessionRequest>().internal()]
 }
 
 /// Routes that are compatible with the Atlas tracker.
@@ -549,7 +556,7 @@ fn schedule_routes() -> Vec<Route> {
         Route::new(M::PATCH, "/schedules/{name}", AnyUser, "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>(),
         Route::new(M::DELETE, "/schedules/{name}", AnyUser, "Remove a schedule", control::remove).gives::<Done>(),
         Route::new(M::POST, "/schedules/{name}/run", AnyUser, "Start a run of a schedule now", control::run).may_take::<types::RunScheduleRequest>().gives::<types::TickInfo>(),
-        Route::new(M::GET, "/schedule-preview", Reader, "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>(),
+        Route::new(M::GET, "/schedule-preview", Reader, "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>().internal(),
     ]
 }
 

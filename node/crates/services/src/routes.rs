@@ -22,7 +22,7 @@ pub(crate) fn all() -> Vec<Route> {
         Route::new(M::DELETE, "/services/{name}", AnyUser, "Remove a service and stop its replicas", control::remove).gives::<Done>(),
         Route::new(M::POST, "/services/{name}/revisions", AnyUser, "Update a service with a new revision", control::update).takes::<UpdateServiceRequest>().gives::<ServiceDetails>(),
         Route::new(M::POST, "/services/{name}/rollback", AnyUser, "Give all traffic to an earlier revision", control::rollback).may_take::<RollbackRequest>().gives::<ServiceDetails>(),
-        Route::new(M::POST, "/services/{name}/calls", Visitor, "Send one request to a service", crate::call).takes::<CallRequest>().gives::<CallResponse>(),
+        Route::new(M::POST, "/services/{name}/calls", Visitor, "Send one request to a service", crate::call).takes::<CallRequest>().gives::<CallResponse>().internal(),
         Route::new(M::GET, "/services/{name}/history", Reader, "Get the traffic and the production metrics of a service over time", history::show).asks::<HistoryQuery>().gives::<ServiceHistory>(),
     ]
 }

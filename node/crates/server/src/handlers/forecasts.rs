@@ -14,6 +14,7 @@ use crate::submission::{checked_spec, shells};
 pub(crate) fn route() -> Route {
     let summary = "Say which jobs would reuse a result, and why the others would run, without submitting them";
     Route::new(axum::http::Method::POST, "/forecasts", Right::AnyUser, summary, answer)
+        .internal()
         .takes::<ForecastRequest>()
         .gives::<Forecasts>()
 }

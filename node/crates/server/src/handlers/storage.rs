@@ -36,12 +36,12 @@ pub(crate) fn routes() -> Vec<Route> {
     use axum::http::Method as M;
     vec![
         Route::new(M::GET, "/storage/report", Reader, "Get the copies of all files, the risks, and who uses the space", report).asks::<StorageQuery>().gives::<StorageReport>(),
-        Route::new(M::GET, "/storage/deletion", Reader, "Get the space that a deletion would free", deletion).asks::<DeletionQuery>().gives::<DeletionEstimate>(),
+        Route::new(M::GET, "/storage/deletion", Reader, "Get the space that a deletion would free", deletion).asks::<DeletionQuery>().gives::<DeletionEstimate>().internal(),
         Route::new(M::POST, "/storage/check", Owner, "Let all nodes begin to hash their files and journals", check).gives::<Done>(),
         Route::new(M::POST, "/storage/accept-loss", Admin, "Give up the items that have no copy", accept_loss).gives::<Done>(),
         Route::new(M::GET, "/storage/damaged/{id}", Reader, "Get a damaged file as it is", damaged),
-        Route::new(M::GET, "/jobs/{id}/kept", Reader, "Get the kept jobs that the deletion of a job would include", kept).gives::<KeptJobs>(),
-        Route::new(M::GET, "/nodes/{node}/handover", Reader, "Get what the cluster would lack without a node", handover).gives::<HandoverState>(),
+        Route::new(M::GET, "/jobs/{id}/kept", Reader, "Get the kept jobs that the deletion of a job would include", kept).gives::<KeptJobs>().internal(),
+        Route::new(M::GET, "/nodes/{node}/handover", Reader, "Get what the cluster would lack without a node", handover).gives::<HandoverState>().internal(),
     ]
 }
 

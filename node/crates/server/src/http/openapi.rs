@@ -140,6 +140,9 @@ fn operation(route: &Route) -> Value {
         "parameters": parameters(route),
         "responses": { "200": success, "default": error },
     });
+    if route.is_internal {
+        operation["x-internal"] = true.into();
+    }
     let body = match &route.body {
         Body::None => return operation,
         Body::Json(describe) => json!({ "application/json": { "schema": describe().reference() } }),

@@ -26,12 +26,12 @@ const PLAN_MAX: usize = 16 << 20;
 #[rustfmt::skip]
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new(M::GET, "/laptop/ports", Reader, "List the TLS ports of all nodes, with their fingerprints", ports::list).gives::<LabPorts>(),
-        Route::new(M::POST, "/laptop/plans", AnyUser, "Read the options and configuration files of a submission, without submitting it", plans::answer).takes::<PlanRequest>().at_most(PLAN_MAX).gives::<PlanResponse>(),
-        Route::new(M::POST, "/laptop/blobs", AnyUser, "Store a blob and get its content id", files::blob).takes_bytes(usize::MAX).gives::<BlobResponse>(),
-        Route::new(M::POST, "/laptop/bundles", AnyUser, "Register a bundle from a list of files, and get the ids of its missing files", files::bundle).takes::<BundleListing>().at_most(BODY_MAX).gives::<BundleResponse>(),
-        Route::new(M::POST, "/laptop/preparations", AnyUser, "Learn which files a job should get, and what its user must know", preparations::answer).takes::<PreparationRequest>().at_most(PLAN_MAX).gives::<PreparationResponse>(),
-        Route::new(M::POST, "/laptop/runs", AnyUser, "Track a script that runs on a machine without a node as a job", runs::begin).takes::<ClientRunRequest>().gives::<RunResponse>(),
-        Route::new(M::POST, "/jobs/{id}/track", JobUser, "Add metrics, parameters and artifacts to such a job, or end it", runs::track).takes::<TrackRequest>().gives::<Done>(),
+        Route::new(M::GET, "/laptop/ports", Reader, "List the TLS ports of all nodes, with their fingerprints", ports::list).gives::<LabPorts>().internal(),
+        Route::new(M::POST, "/laptop/plans", AnyUser, "Read the options and configuration files of a submission, without submitting it", plans::answer).takes::<PlanRequest>().at_most(PLAN_MAX).gives::<PlanResponse>().internal(),
+        Route::new(M::POST, "/laptop/blobs", AnyUser, "Store a blob and get its content id", files::blob).takes_bytes(usize::MAX).gives::<BlobResponse>().internal(),
+        Route::new(M::POST, "/laptop/bundles", AnyUser, "Register a bundle from a list of files, and get the ids of its missing files", files::bundle).takes::<BundleListing>().at_most(BODY_MAX).gives::<BundleResponse>().internal(),
+        Route::new(M::POST, "/laptop/preparations", AnyUser, "Learn which files a job should get, and what its user must know", preparations::answer).takes::<PreparationRequest>().at_most(PLAN_MAX).gives::<PreparationResponse>().internal(),
+        Route::new(M::POST, "/laptop/runs", AnyUser, "Track a script that runs on a machine without a node as a job", runs::begin).takes::<ClientRunRequest>().gives::<RunResponse>().internal(),
+        Route::new(M::POST, "/jobs/{id}/track", JobUser, "Add metrics, parameters and artifacts to such a job, or end it", runs::track).takes::<TrackRequest>().gives::<Done>().internal(),
     ]
 }

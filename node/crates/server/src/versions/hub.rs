@@ -27,9 +27,9 @@ use crate::routes::Route;
 pub(crate) fn routes() -> Vec<Route> {
     macro_rules! below {
         ($kind:literal) => {[
-            Route::new(Method::GET, concat!($kind, "/{reference}/hub-copies"), Reader, "List the copies of a repository, such as hf://OWNER/NAME", list).gives::<HubCopies>(),
-            Route::new(Method::POST, concat!($kind, "/{reference}/hub-copies"), AnyUser, "Record that a version is a copy of a repository", record).takes::<HubCopy>().at_most(16 << 10).gives::<HubCopy>(),
-            Route::new(Method::POST, concat!($kind, "/{reference}/hub-turns"), AnyUser, "Be the only one who downloads a repository, until the connection closes", turn),
+            Route::new(Method::GET, concat!($kind, "/{reference}/hub-copies"), Reader, "List the copies of a repository, such as hf://OWNER/NAME", list).gives::<HubCopies>().internal(),
+            Route::new(Method::POST, concat!($kind, "/{reference}/hub-copies"), AnyUser, "Record that a version is a copy of a repository", record).takes::<HubCopy>().at_most(16 << 10).gives::<HubCopy>().internal(),
+            Route::new(Method::POST, concat!($kind, "/{reference}/hub-turns"), AnyUser, "Be the only one who downloads a repository, until the connection closes", turn).internal(),
         ]};
     }
     below!("/datasets").into_iter().chain(below!("/models")).collect()

@@ -101,6 +101,7 @@ pub(crate) async fn test(node: NodeHandle, Path(name): Path<String>) -> ApiResul
 pub(crate) fn alert_route() -> Route {
     let summary = "Send an alert about a job to the webhooks";
     Route::new(axum::http::Method::POST, "/jobs/{id}/alerts", Right::JobUser, summary, alert)
+        .internal()
         .takes::<JobAlert>()
         .at_most(64 << 10)
         .gives::<Done>()
