@@ -208,11 +208,7 @@ fn read_file(path: &Path) -> Result<String, CliError> {
             return Err(CliError::File { verb: "read", path: path.to_owned(), source, remedy });
         }
     };
-    let text = text_file::decode(path, &bytes)?;
-    if !bytes.contains(&0) && str::from_utf8(&bytes).is_err() {
-        say(&format!("fnode: warning: a comment in {} is in another encoding; save it as UTF-8", path.display()));
-    }
-    Ok(text)
+    text_file::decode(path, &bytes)
 }
 
 /// An error about the line of the file that has the byte `at`.

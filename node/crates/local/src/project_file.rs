@@ -40,9 +40,29 @@ pub fn read(dir: &Path) -> Result<ProjectFile, String> {
         std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}; make it readable", path.display()))?;
     let text = proto::text::decode(&bytes).map_err(|error| error.to_string());
     let refuse = |cause| format!("{}: {cause}; {EXAMPLES}", path.display());
-    let file: ProjectFile = text
-        .and_then(|text| toml::from_str(&text).map_err(|error| error.message().replace('\n', ", ")))
-        .map_err(refuse)?;
+    let file: ProjectFile =
+        text.and_then(|text| toml::from_str(&text).map_err(|error| explain_toml(&text, &error))).map_err(refuse)?;
     file.project.as_deref().map(api::submit::check_project).transpose().map_err(|error| refuse(error.message))?;
     Ok(file)
+}
+
+/// The line and the cause of an error in the TOML `text`.
+#[must_use]
+pub fn explain_toml(text: &str, error: &toml::de::Error) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let number = before.matches('\n').count();
+    let line = text.lines().nth(number).and_then(|line| line.split('#').next()).unwrap_or_default();
+    let cause = line.chars().find_map(proto::text::look_alike).unwrap_or_else(|| error.message().replace('\n', ", "));
+    format!("line {}: {cause}", number + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_mistake_names_its_line_and_a_character_that_only_looks_right() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(super::NAME), "cache = true\nproject =\u{a0}\"vision\"\n").unwrap();
+        let error = super::read(dir.path()).unwrap_err();
+        assert!(error.contains("fnode.toml: line 2: there is a no-break space"), "{error}");
+    }
 }

@@ -38,8 +38,10 @@ pub(crate) struct RecordedSettings {
     pub(crate) left_out: Vec<String>,
 }
 
-fn ending(path: &str) -> &str {
-    path.rsplit_once('.').map_or("", |(_, ending)| ending)
+/// One of [`ENDINGS`], also for `CONFIG.YAML`. Empty for other files.
+fn ending(path: &str) -> &'static str {
+    let written = path.rsplit_once('.').map_or("", |(_, ending)| ending);
+    ENDINGS.into_iter().find(|known| known.eq_ignore_ascii_case(written)).unwrap_or_default()
 }
 
 /// Whether a setting must not be copied into tables and exports. Of a nested key, only the last part counts.
@@ -62,7 +64,7 @@ fn parse(path: &str, bytes: &[u8]) -> Result<RecordedSettings, String> {
             (serde_json::from_str(&text).map_err(|error| proto::text::explain_json(&text, &error))?, Vec::new())
         }
         "toml" => {
-            let table = toml::from_str(&text).map_err(|error| error.message().replace('\n', ", "))?;
+            let table = toml::from_str(&text).map_err(|error| local::project_file::explain_toml(&text, &error))?;
             (of_toml(toml::Value::Table(table)), Vec::new())
         }
         _ => {
@@ -228,12 +230,13 @@ mod tests {
         for (path, text) in [
             ("a.yml", "\u{feff}clip: .inf\r\nday: '2026-01-02'\r\nnet:\r\n  depth: 3 # trees\r\n  sizes: [1, 2]\r\n"),
             ("a.json", r#"{"clip": Infinity, "day": "2026-01-02", "net": {"depth": 3, "sizes": [1, 2]}}"#),
-            ("a.toml", "clip = inf\nday = 2026-01-02\n[net]\ndepth = 3\nsizes = [1, 2]"),
+            ("A.TOML", "clip = inf\nday = 2026-01-02\n[net]\ndepth = 3\nsizes = [1, 2]"),
         ] {
             assert_eq!(json!(parse(path, text.as_bytes()).unwrap().values), wanted, "{path}");
         }
         assert_eq!(parse("a.json", b"[1]").unwrap_err(), "it has no keys with values");
         assert!(parse("a.yaml", b"a: b: c").unwrap_err().starts_with("line 1: "));
+        assert!(parse("a.toml", b"a = 1\nb = c").unwrap_err().starts_with("line 2: "));
     }
 
     #[test]

@@ -254,9 +254,9 @@ fn record(line: &[u8]) -> Option<JsonRecord> {
 
 /// Several values in a row become a list.
 fn parse(bytes: &[u8]) -> Option<Value> {
-    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-    let all = |bytes: &[u8]| serde_json::Deserializer::from_slice(bytes).into_iter().collect::<Result<Vec<Value>, _>>();
-    let mut values = all(bytes).or_else(|_| all(quote_non_finite(&String::from_utf8_lossy(bytes)).as_bytes())).ok()?;
+    let all = |text: &str| serde_json::Deserializer::from_str(text).into_iter().collect::<Result<Vec<Value>, _>>();
+    let text = proto::text::decode(bytes).ok()?;
+    let mut values = all(&text).or_else(|_| all(&quote_non_finite(&text))).ok()?;
     if values.len() == 1 { values.pop() } else { Some(Value::Array(values)) }
 }
 

@@ -272,12 +272,18 @@ impl LogImporter {
         self.passed_over.remove(&log.shown);
         let is_log = match log.format {
             LogFormat::Hyperparameters if given::is_copy(places, log, &file) => {
-                self.copied_hyperparameters.insert(log.directory().to_owned(), hyperparameters(&file));
+                let values = hyperparameters(&file, log).unwrap_or_default();
+                self.copied_hyperparameters.insert(log.directory().to_owned(), values);
                 false
             }
             LogFormat::Hyperparameters => {
                 self.copied_hyperparameters.remove(log.directory());
-                self.batch.add_hyperparameters("", &hyperparameters(&file));
+                match hyperparameters(&file, log) {
+                    Ok(values) => self.batch.add_hyperparameters("", &values),
+                    Err(why) if reason.is_last() => self.batch.notes.push(format!("no parameters from {why}")),
+                    // The job may still be writing it, so it is read again.
+                    Err(_) => return Ok(false),
+                }
                 self.write(places)?;
                 false
             }
@@ -506,11 +512,14 @@ fn read_positions(track: &Path) -> HashMap<String, LogPosition> {
     positions
 }
 
-/// The content of `hparams.yaml`. Entries that only Python can read are left out.
-fn hyperparameters(file: &File) -> Value {
-    let bytes = read_at(file, 0, YAML_MAX).ok().filter(|bytes| bytes.len() < YAML_MAX).unwrap_or_default();
-    let text = proto::text::decode(&bytes).unwrap_or_default();
-    yaml::settings::parse(&text, "").unwrap_or_default().values
+/// The content of `hparams.yaml`. Entries that only Python can read are left out. The error names the file and the cause.
+fn hyperparameters(file: &File, log: &LogFile) -> Result<Value, String> {
+    let bytes = read_at(file, 0, YAML_MAX).map_err(|error| format!("{}: {error}", log.shown))?;
+    if bytes.len() == YAML_MAX {
+        return Err(format!("{}: it has more than {} KiB; save less in it", log.shown, YAML_MAX >> 10));
+    }
+    let text = proto::text::decode(&bytes).map_err(|why| format!("{}: {why}", log.shown))?;
+    Ok(yaml::settings::parse(&text, &log.shown).map_err(|error| error.0)?.values)
 }
 
 #[cfg(test)]
