@@ -40,6 +40,42 @@ class Tables(LoggerCase):
         curves = self.curves(self.logged({"a.csv": german, "b.csv": "step;b_loss\n1;1.500\n2;0.25\n"}))
         self.assertEqual(curves, {"a_loss": [(500, 1200.5), (1000, 7), (1500, 0.5)], "b_loss": [(1, 1.5), (2, 0.25)]})
 
+    def test_an_ambiguous_number_is_not_guessed(self):
+        job = self.logged({"a.csv": "step;a_loss\n500;9\n1.000;7\n", "b.csv": "step;b_loss\n1;9\n2;1.500\n"})
+        self.assertEqual(self.curves(job), {"a_loss": [(500, 9)], "b_loss": [(1, 9)]})
+        self.assertRegex(self.ok("logs", job), "a.csv: rows with steps such as 1.000 .* decimals or thousands")
+        self.assertRegex(self.ok("logs", job), "b.csv: cells such as 1.500 .* decimals or thousands")
+
+    def test_a_file_that_cannot_be_read_is_named_with_the_cause(self):
+        job = self.train(r"""
+            open("hparams.yaml", "w").write("net:\n\tdepth: 3\n")
+            open("metrics.csv", "w", encoding="cp1252").write("step,loss,g\xfcte\n1,2,3\n")
+            open("wide.csv", "w", encoding="utf-16").write("step,loss\n1,2\n")
+            open("mac.csv", "w", newline="\r").write("step,loss\n1,2\n")
+        """)
+        self.assertEqual(self.curves(job), {"loss": [(1, 2)]})
+        log = self.ok("logs", job)
+        self.assertIn("no parameters from hparams.yaml:2: a tab is not allowed", log)
+        self.assertRegex(log, "metrics.csv: the name g.te is not UTF-8")
+        for name in "wide.csv", "mac.csv":
+            self.assertIn(f"{name} gives no metrics, because it is not UTF-8 text with a line feed", log)
+
+    def test_json_obeys_a_byte_order_mark_and_is_not_repaired(self):
+        job = self.train(r"""
+            open("results.json", "w", encoding="utf-16").write('{"f1": 0.5}')
+            open("log.jsonl", "w", encoding="utf-16").write('{"step": 1, "loss": 3}\n{"step": 2, "loss": 2}\n')
+            open("scores.json", "w", encoding="cp1252").write('{"acc_k\xf6ln": 0.5}')
+        """)
+        self.assertEqual(self.curves(job), {"f1": [(0, 0.5)], "loss": [(1, 3), (2, 2)]})
+        self.assertRegex(self.ok("logs", job), "scores.json gives no metrics, .* in UTF-8")
+
+    def test_a_later_row_explains_a_number_of_a_growing_log(self):
+        first = r"printf 'step;loss\n1;2.302\n' > a.csv; printf 'step,acc\n1,1\n' > b.csv"
+        job = self.submit(first + r"; gate more; printf '2;0.950\n' >> a.csv")
+        until(lambda: self.curves(job), "a point")
+        self.open_gate("more")
+        self.assertEqual(self.curves(self.completed(job))["loss"], [(1, 2.302), (2, 0.95)])
+
     def test_a_long_state_of_a_trainer_gives_its_curve(self):
         steps = "[{'loss': 1 / step, 'step': step, 'note': 'x' * 5000} for step in range(1, 1001)]"
         job = self.train(

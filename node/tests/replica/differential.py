@@ -7,6 +7,7 @@ The modules `kinds_*` have the kinds. DIFFERENTIAL_SEED chooses other records.
 """
 
 import base64
+import codecs
 import csv
 import dataclasses
 import datetime
@@ -94,6 +95,13 @@ def as_csv(names, rows, **dialect):
     return file.getvalue()
 
 
+def as_cells(body):
+    """What the replica gives its worker for a CSV of `requests`. Only that with tabs has a byte order mark."""
+    delimiter = "\t" if body.startswith(codecs.BOM_UTF8) else ","
+    rows = list(csv.reader(io.StringIO(body.decode("utf-8-sig"), newline=""), delimiter=delimiter))
+    return "".join(f"{text}\0" for row in [[len(rows[0]), len(rows)], *rows] for text in row).encode()
+
+
 def as_tensor(name, values, is_binary):
     """The description of an input, and its bytes. None if the protocol has no such tensor."""
     array = numpy.array(values, object)
@@ -137,7 +145,7 @@ def requests(kind, records, chance):
         yield form, KEYWORDS, dumps(body), None
         yield form, INVOCATIONS, dumps(body), None
     yield "csv", INVOCATIONS_CSV, as_csv(names, rows).encode(), None
-    yield "csv", INVOCATIONS_CSV, as_csv(names, rows, delimiter=";", quoting=csv.QUOTE_ALL).encode("utf-8-sig"), None
+    yield "csv", INVOCATIONS_CSV, as_csv(names, rows, delimiter="\t", quoting=csv.QUOTE_ALL).encode("utf-8-sig"), None
     for is_binary in (False, True):
         tensors = [as_tensor(name, values, is_binary) for name, values in columns.items()]
         for parameters in ({}, {"content_type": "pd"}) if all(tensors) else ():
@@ -206,6 +214,7 @@ class Differential(Case):
             "PYTHONPATH": f"{ROOT / 'node' / 'sdk'}:{os.environ.get('PYTHONPATH', '')}",
             "OMP_NUM_THREADS": "1",
         }
+        cls.variables, cls.single_replicas = variables, {}
         cls.replica = Replica(cls.addClassCleanup, kind={"models": models}, variables=variables).ready()
         cls.executor = Executor(
             Repository([source(name, kind.path) for name, kind in cls.all.items()], 0), "demo", False
@@ -218,6 +227,7 @@ class Differential(Case):
 
     def over_http(self, name, operation, body, length):
         if operation in (INVOCATIONS, INVOCATIONS_CSV) and name != next(iter(self.all)):
+            body = as_cells(body) if operation == INVOCATIONS_CSV else body
             return self.execute(name, operation, [(body, length, 0)])[0]
         path = {KEYWORDS: f"/{name}", INFER: f"/v2/models/{name}/infer"}.get(operation, "/invocations")
         headers = {"Inference-Header-Content-Length": str(length)} if length else {}
@@ -226,10 +236,19 @@ class Differential(Case):
 
     def ask(self, name, body):
         """Status and answer for JSON, or for the text of a CSV."""
-        operation = KEYWORDS if isinstance(body, dict) else INVOCATIONS_CSV
-        data = dumps(body) if isinstance(body, dict) else body if isinstance(body, bytes) else body.encode()
-        status, answer = self.over_http(name, operation, data, None)
-        return status, answer_of(operation, answer) if status == 200 else json.loads(answer)["error"]
+        if isinstance(body, dict):
+            status, answer = self.over_http(name, KEYWORDS, dumps(body), None)
+            return status, json.loads(answer) if status == 200 else json.loads(answer)["error"]
+        data = body if isinstance(body, bytes) else body.encode()
+        status, answer = self.replica_of(name).call("/invocations", data, CSV)
+        return status, answer["predictions" if status == 200 else "error"]
+
+    def replica_of(self, name):
+        """A replica reads the CSV, and gives it to its first model."""
+        if name not in self.single_replicas:
+            kind = {"models": [served(name, self.all[name].path)]}
+            self.single_replicas[name] = Replica(self.addClassCleanup, kind=kind, variables=self.variables).ready()
+        return self.single_replicas[name]
 
     def assert_answer(self, name, body, expected):
         status, answer = self.ask(name, body)

@@ -154,6 +154,8 @@ class ScikitLearn(Differential):
             "size\tregion\n1\tEU\n1\tNA".encode("utf-16"),
             "\nsize, region\n1, EU\n1, NA",
             ",size,region,\n0,1,EU,\n1,1,NA,",
+            "Orders of March;\n;\nsize;region\n1,0;EU\n;\n1,0;NA\n",
+            "Orders\n\nsize,region\n1,EU\n1,NA\n",
         ):
             self.assert_answer("regions", body, [1, 101])
         self.assert_answer("regions", "size,region\nNA,NA\n,EU", [101.5, 1.5])
@@ -165,6 +167,7 @@ class ScikitLearn(Differential):
         for name, body, text in (
             ("plain", "1,2\n3,4\n5,6", "looks like a record"),
             ("plain", "0,1\n3,4", "looks like a record"),
+            ("plain", "Sizes,,More\na,b,c\n1,2,3", "has values but no name"),
             ("texts", "a good film\nbad", "looks like a record"),
             ("regions", "1,EU\n1,NA", "the request has '1', 'EU'"),
             ("regions", "Size,region\n1,EU", "needs 'size', but the request has 'Size', 'region'"),
@@ -172,8 +175,10 @@ class ScikitLearn(Differential):
             ("regions", "size,region\n1", "line 2 of the CSV has 1 values"),
             ("regions", "size,region,size\n1,EU,2", "'size' twice"),
             ("regions", 'size,region\n1,"EU\n1,NA', "wrong quotes"),
-            ("regions", "size;region\n1,5;EU\n2.5;EU", "value 1 of size is '1,5'"),
-            ("regions", "size,region\n1,Zürich".encode("cp1252"), "line 2 of the CSV is not UTF-8"),
+            ("regions", "size;region\n1.500;EU", "'1.500' may separate decimals or thousands"),
+            ("regions", "size;region\n1,500;EU\n2.5;EU", "'1,500' may separate decimals or thousands"),
+            ("regions", 'size,region\n"1,5",EU', "value 1 of size is '1,5'"),
+            ("regions", "size,region\n1,Zürich".encode("cp1252"), "line 2 is not UTF-8"),
             ("regions", "size,region\n1,EU ", "differs from a known category only in spaces"),
             ("regions", "size,region\n", "a line for each record"),
             ("mixing", "a,b\n1,1\nNA,1", "has both 'NA' and 1"),
@@ -186,6 +191,8 @@ class ScikitLearn(Differential):
         self.assertEqual(
             found, [{"region": "NA", "zip": "01234", "size": None}, {"region": "EU", "zip": "12345", "size": 2}]
         )
+        found = replica.call("/invocations", b"code;size\n1,5;1,5\n007;1.000\n", CSV)[1]["predictions"]
+        self.assertEqual(found, [{"code": "1,5", "size": 1.5}, {"code": "007", "size": 1000}])
 
     def test_json_with_a_byte_order_mark(self):
         body = '{"size": 1, "region": "NA"}'

@@ -36,14 +36,31 @@ impl Payload {
         if self.bytes.len() + more.len() > BODY_BYTES_MAX {
             return Err(too_large());
         }
-        let share = budget.clone().try_acquire_many_owned(u32::try_from(more.len()).unwrap_or(u32::MAX));
+        self.reserve(more.len(), budget)?;
+        self.bytes.extend_from_slice(more);
+        Ok(())
+    }
+
+    fn reserve(&mut self, len: usize, budget: &Arc<Semaphore>) -> Result<(), HttpError> {
+        let share = budget.clone().try_acquire_many_owned(u32::try_from(len).unwrap_or(u32::MAX));
         let share = share.map_err(|_| HttpError::full("the replica holds too many large requests; try again later"))?;
         match &mut self.share {
             Some(held) => held.merge(share),
             None => self.share = Some(share),
         }
-        self.bytes.extend_from_slice(more);
         Ok(())
+    }
+
+    /// Replaces a body of CSV with its cells.
+    pub(crate) async fn into_cells(mut self, budget: &Arc<Semaphore>) -> Result<Self, HttpError> {
+        let budget = budget.clone();
+        let work = tokio::task::spawn_blocking(move || {
+            let cells = crate::cells::of_csv(&self.bytes)?;
+            self.reserve(cells.len().saturating_sub(self.bytes.len()), &budget)?;
+            self.bytes = cells;
+            Ok(self)
+        });
+        work.await.unwrap_or_else(|_| Err(HttpError::unavailable("the replica stops")))
     }
 }
 

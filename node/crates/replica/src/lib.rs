@@ -6,6 +6,7 @@
 //! A language model also has an `engine`, which gets the requests that `openai` has checked.
 
 mod body;
+mod cells;
 mod command;
 mod engine;
 mod openai;

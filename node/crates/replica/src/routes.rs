@@ -52,8 +52,12 @@ async fn route(pool: &Arc<Pool>, request: RouteRequest) -> HttpResult {
         ("GET", ["ping" | "health"]) => Ok(whole(StatusCode::OK, JSON, "\n")),
         ("GET", ["version"]) => Ok(whole(StatusCode::OK, JSON, VERSION)),
         ("POST", ["invocations"]) if entrypoint(pool, "invocations").is_none() => {
-            let is_csv = header(request.headers(), "content-type").starts_with("text/csv");
-            call(pool, predict(if is_csv { Operation::InvocationsCsv } else { Operation::Invocations }), request).await
+            if !header(request.headers(), "content-type").starts_with("text/csv") {
+                return call(pool, predict(Operation::Invocations), request).await;
+            }
+            let (head, csv) = request.into_parts();
+            let cells = csv.into_cells(&pool.body_budget).await?;
+            call(pool, predict(Operation::InvocationsCsv), RouteRequest::from_parts(head, cells)).await
         }
         ("GET", ["v1", "models"]) if pool.engine.is_some() || pool.has_embeddings => {
             let model =

@@ -36,9 +36,25 @@ _EXPECTED = {
 _OBJECT_KINDS = ("object", "json", "str", "text", "bytes")
 
 
+class LocalNumber(str):
+    """A cell such as ``1,5`` or ``1.500``. If it is a number, it means `plain`, which is ``?`` if that is ambiguous."""
+
+    plain: str
+
+    def __new__(cls, cell: str, plain: str) -> LocalNumber:
+        number = super().__new__(cls, cell)
+        number.plain = plain
+        return number
+
+
 def guess(cell: str) -> Any:
     """The value of a cell of CSV. A code with leading zeros stays a text."""
     word = cell.strip().lower()
+    if isinstance(cell, LocalNumber):
+        if cell.plain == "?":
+            text = "the mark in {!r} may separate decimals or thousands; write commas between plain numbers"
+            raise RequestError(text.format(cell))
+        word, cell = cell.plain.lower(), str(cell)
     if _INTEGER.fullmatch(word):
         return int(word)
     return float(word) if _FLOAT.fullmatch(word) else _BOOLEANS.get(word, cell) if word else None
@@ -175,7 +191,7 @@ class Column:
             text = "{!a:.60} differs from a known category only in spaces or in the encoding of accents; correct it"
             raise RequestError(text.format(cell))
         if self.kind in ("str", "text", "bytes"):
-            return cell if cell or self.missing is REFUSED else None
+            return str(cell) if cell or self.missing is REFUSED else None
         if self.kind == "json":
             return json.loads(cell) if cell else None
         is_typed = self.kind not in ("", "object") or self.categories

@@ -1,6 +1,10 @@
 //! What the names and the cells of a table mean: which column has the step, whether the table is a log, and which
 //! number a cell holds.
 
+use std::borrow::Cow;
+
+use tables::{DecimalMarks, Spelling};
+
 /// Names of the column with the step, without capitals and punctuation. The first one that a table has is used.
 const STEPS: &str = "step epoch globalstep steps epochs trainstep totaltimesteps iteration iterations iter itr \
     timesteps timestep update updates episode round generation batch";
@@ -99,8 +103,8 @@ pub(super) fn suggests_log(file: &str, line: &str) -> bool {
 }
 
 /// A quick test that spares most lines of prose the parser.
-pub(super) fn may_name_step(line: &[u8]) -> bool {
-    let line = String::from_utf8_lossy(line).to_ascii_lowercase();
+pub(super) fn may_name_step(line: &str) -> bool {
+    let line = line.to_ascii_lowercase();
     STEPS.split(' ').any(|name| line.contains(name))
 }
 
@@ -108,38 +112,23 @@ pub(super) fn is_phase(cell: &str) -> bool {
     has(PHASES, cell)
 }
 
-fn is_digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+/// The number in `85%` and in `tensor(0.5, device='cpu')`, with the minus sign of ASCII.
+fn bare(cell: &str) -> Cow<'_, str> {
+    let call = cell.split_once('(').filter(|(name, _)| has("tensor tf.tensor array", name) || name.starts_with("np."));
+    let text = call.and_then(|(_, rest)| rest.split([',', ')']).next()).unwrap_or(cell).trim_end_matches(['%', ' ']);
+    text.strip_prefix('\u{2212}').map_or(text.into(), |digits| format!("-{digits}").into())
 }
 
-/// As in `0,5` and `1.000,25`.
-pub(super) fn has_decimal_comma(cell: &str) -> bool {
-    cell.split_once(',').is_some_and(|(whole, fraction)| {
-        is_digits(fraction) && (is_digits(whole.trim_start_matches('-')) || has_thousands_points(whole))
-    })
+pub(super) fn number(cell: &str, marks: DecimalMarks) -> Option<f64> {
+    marks.number(&bare(cell))
 }
 
-/// As in `1.500` and `1.000.000,25`.
-pub(super) fn has_thousands_points(cell: &str) -> bool {
-    let whole = cell.split(',').next().unwrap_or_default().trim_start_matches('-');
-    whole.split_once('.').is_some_and(|(first, others)| {
-        let is_group = |group: &str| group.len() == 3 && is_digits(group);
-        first.len() <= 3 && is_digits(first) && !first.starts_with('0') && others.split('.').all(is_group)
-    })
+pub(super) fn is_number(cell: &str) -> bool {
+    DecimalMarks::default().is_number(&bare(cell))
 }
 
-/// Also reads `85%`, `tensor(0.5, device='cpu')` and `0,5`. It does not guess what `1,234` means.
-pub(super) fn number(cell: &str, delimiter: u8) -> Option<f64> {
-    cell.parse().ok().or_else(|| {
-        let call =
-            cell.split_once('(').filter(|(name, _)| has("tensor tf.tensor array", name) || name.starts_with("np."));
-        let text = call.and_then(|(_, rest)| rest.split([',', ')']).next()).unwrap_or(cell);
-        let text = text.trim_end_matches(['%', ' ']).replace('\u{2212}', "-");
-        let may_be_thousands = text
-            .split_once(',')
-            .is_some_and(|(whole, rest)| rest.len() == 3 && !whole.trim_start_matches('-').starts_with('0'));
-        text.replace(',', ".").parse().ok().filter(|_| delimiter == b';' || !may_be_thousands)
-    })
+pub(super) fn is_ambiguous(cell: &str, marks: DecimalMarks) -> bool {
+    marks.spelling(&bare(cell)) == Spelling::Ambiguous
 }
 
 /// Whether a cell that is no number may be meant as one. Times and dates are not.
@@ -152,5 +141,5 @@ pub(super) fn is_unclear(cell: &str) -> bool {
 
 /// Whether a cell is a word, and not a flag or a missing value.
 pub(super) fn is_word(cell: &str) -> bool {
-    cell.starts_with(char::is_alphabetic) && number(cell, b',').is_none() && !has("na n/a none null true false", cell)
+    cell.starts_with(char::is_alphabetic) && !is_number(cell) && !has("na n/a none null true false", cell)
 }

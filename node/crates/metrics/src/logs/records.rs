@@ -3,6 +3,7 @@
 use proto::model::track::NAME_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tables::DecimalMarks;
 
 use super::columns::{Columns, has, is_metric, is_phase, is_quality, number, plain, words};
 
@@ -90,7 +91,10 @@ impl JsonRecord {
         let columns = Columns::new(fields.iter().map(|(name, _)| name.clone()).collect());
         let count = |at: usize| {
             let value = fields[at].1;
-            value.as_f64().or_else(|| number(value.as_str()?.split('/').next()?, b',')).filter(|it| it.is_finite())
+            value
+                .as_f64()
+                .or_else(|| number(value.as_str()?.split('/').next()?, DecimalMarks::default()))
+                .filter(|it| it.is_finite())
         };
         let phase = fields.iter().find_map(|(_, value)| value.as_str().map(str::trim).filter(|text| is_phase(text)));
         let others = fields.iter().enumerate().filter(|(at, _)| Some(*at) != columns.step);
@@ -235,7 +239,9 @@ fn add_field<'a>(prefix: &str, key: &str, value: &'a Value, fields: &mut Vec<(St
 
 /// Programs write a metric as text to round it, and JSON has no other form for NaN.
 fn number_of(name: &str, value: &Value) -> Option<f64> {
-    value.as_f64().or_else(|| number(value.as_str()?, b',').filter(|it| !it.is_finite() || is_metric(name)))
+    value
+        .as_f64()
+        .or_else(|| number(value.as_str()?, DecimalMarks::default()).filter(|it| !it.is_finite() || is_metric(name)))
 }
 
 fn is_wrapper(key: &str) -> bool {

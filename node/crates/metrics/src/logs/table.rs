@@ -1,4 +1,4 @@
-//! Reads CSV logs. Each line is parsed alone, so damage costs only its own row.
+//! Follows CSV logs with the crate `tables`. Each line is parsed alone, so damage costs only its own row.
 //!
 //! Lightning writes its file again when it gets a new column, and Keras replaces its file in each `fit`. A hash of the
 //! rows that were read tells these cases apart.
@@ -7,11 +7,11 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
 
 use crc_fast::crc32_iscsi;
-use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 use serde::{Deserialize, Serialize};
+use tables::{DecimalMarks, RecordReader, TITLE_LINES_MAX};
 
 use super::batch::LineBatch;
-use super::columns::{self, Columns, number};
+use super::columns::{self, Columns, is_number, number};
 use super::search::LogFile;
 use super::{ImportReason, LogPosition, read_at, tail};
 use crate::line::Logger;
@@ -21,15 +21,14 @@ pub(super) const OF_LIGHTNING: &str = "metrics.csv";
 const BLOCK: u64 = 1 << 20;
 /// A file is read up to the first longer line.
 const ROW_MAX: u64 = 4 << 20;
-/// The header begins within this many lines and bytes. What precedes it is a title.
-const TITLE_LINES_MAX: usize = 100;
+/// The header begins within this many bytes.
 const TITLE_MAX: u64 = 16 << 10;
 /// pandas changes the last digit of some numbers that it reads and writes back.
 const ROUNDING: f64 = 1e-12;
-/// A space stands for any number of them.
-const DELIMITERS: [u8; 5] = *b",;\t| ";
 const UNKNOWN_COLUMNS: &str =
     "it has no header with a step and a usual metric; if it is a log, submit with --metrics FILE";
+const AMBIGUOUS: &str = "because the mark may separate decimals or thousands; write commas between plain numbers";
+const NO_LINES: &str = "it is not UTF-8 text with a line feed after each row; write it in that form";
 const NO_ROWS: &str =
     "it has no header with rows of numbers that fit it; write lines such as step,loss and 1,0.5 in UTF-8";
 
@@ -61,10 +60,12 @@ struct LogTable<'a> {
     offset: u64,
     /// The bytes up to the end of the first header.
     header: Vec<u8>,
+    /// A space stands for any number of them.
     delimiter: u8,
-    /// Whether one of the first rows has a number such as `0,5`.
-    has_decimal_commas: bool,
-    parser: Option<Reader>,
+    marks: DecimalMarks,
+    /// Whether the log is still short and has an ambiguous number, which its next rows may explain.
+    awaits_marks: bool,
+    reader: Option<RecordReader>,
     columns: Columns,
     columns_at: u64,
     /// Whether the last line is complete without a line end.
@@ -78,20 +79,27 @@ pub(super) fn check(file: &File, log: &LogFile, reason: ImportReason) -> Result<
     if table.is_some_and(|table| log.is_named || table.columns.is_of_log() || (has_step && log.name() == OF_LIGHTNING))
     {
         return Ok(());
-    } else if log.is_named {
-        return Err(Some(NO_ROWS));
+    }
+    let start = read_at(file, 0, 1 << 10).unwrap_or_default();
+    let has_other_lines = start.contains(&0) || (start.contains(&b'\r') && !start.contains(&b'\n'));
+    if log.is_named {
+        return Err(Some(if has_other_lines { NO_LINES } else { NO_ROWS }));
     }
     let is_likely = || {
-        let start = String::from_utf8_lossy(&read_at(file, 0, 1 << 10).unwrap_or_default()).replace('\0', "");
+        let start = String::from_utf8_lossy(&start).replace('\0', "");
         start.contains(char::is_numeric) && columns::suggests_log(log.name(), start.lines().next().unwrap_or_default())
     };
-    Err((has_step || (is_csv(log) && is_likely())).then_some(UNKNOWN_COLUMNS))
+    Err((has_step || (is_csv(log) && is_likely())).then_some(if has_other_lines { NO_LINES } else { UNKNOWN_COLUMNS }))
 }
 
 /// Other files are mostly prose, so only a column of steps makes them a table.
 fn is_csv(log: &LogFile) -> bool {
     log.is_named
         || log.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv") || it.eq_ignore_ascii_case("tsv"))
+}
+
+fn has_number(cells: &[String]) -> bool {
+    cells.iter().any(|cell| is_number(cell))
 }
 
 /// An empty line, a rule or a comment.
@@ -108,7 +116,7 @@ pub(super) fn read(
     reason: ImportReason,
 ) -> io::Result<bool> {
     let mut table = LogTable::open(file, log, reason).ok_or(io::ErrorKind::InvalidData)?;
-    if !table.seek(file, position)? {
+    if (table.awaits_marks && reason == ImportReason::Routine) || !table.seek(file, position)? {
         return Ok(false);
     }
     let (start, before) = (table.offset, tail(file, table.offset)?);
@@ -145,7 +153,7 @@ pub(super) fn end_of_rows(old: &[u8], file: &File, log: &LogFile, reason: Import
         };
         let is_kept = |(column, cell): (&String, &String)| {
             let other = new.columns.names.iter().position(|it| it == column).and_then(|at| now.get(at));
-            let numbers = number(cell, old.delimiter).zip(other.and_then(|it| number(it, new.delimiter)));
+            let numbers = number(cell, old.marks).zip(other.and_then(|it| number(it, new.marks)));
             let is_equal = numbers.is_some_and(|(one, other)| (one - other).abs() <= one.abs() * ROUNDING);
             is_equal || other == Some(cell) || column.is_empty() || cell.is_empty()
         };
@@ -160,18 +168,17 @@ pub(super) fn end_of_rows(old: &[u8], file: &File, log: &LogFile, reason: Import
 impl<'a> LogTable<'a> {
     fn open(mut file: &'a File, log: &LogFile, reason: ImportReason) -> Option<Self> {
         file.rewind().ok()?;
-        let (header, parser, columns, has_decimal_commas) = Default::default();
-        let (lines, is_complete) = (BufReader::new(file), reason == ImportReason::Success);
         let mut table = Self {
-            lines,
+            lines: BufReader::new(file),
             offset: 0,
-            header,
+            header: Vec::new(),
             delimiter: b',',
-            has_decimal_commas,
-            parser,
-            columns,
+            marks: DecimalMarks::default(),
+            awaits_marks: false,
+            reader: None,
+            columns: Columns::default(),
             columns_at: 0,
-            is_complete,
+            is_complete: reason == ImportReason::Success,
         };
         let mut start = Vec::new();
         while start.len() < TITLE_LINES_MAX
@@ -182,8 +189,8 @@ impl<'a> LogTable<'a> {
         }
         let at =
             table.find_header(&start, true).or_else(|| is_csv(log).then(|| table.find_header(&start, false))?)?;
-        table.has_decimal_commas =
-            start[at + 1..].iter().any(|line| table.cells(line).iter().any(|cell| columns::has_decimal_comma(cell)));
+        let has_ambiguous = table.learn_marks(&start[at + 1..]);
+        table.awaits_marks = has_ambiguous && start.len() < TITLE_LINES_MAX && table.offset < TITLE_MAX;
         table.header = start[..=at].concat();
         table.offset = table.lines.seek(SeekFrom::Start(table.header.len() as u64)).ok()?;
         table.columns_at = table.offset - start[at].len() as u64;
@@ -193,33 +200,20 @@ impl<'a> LogTable<'a> {
     /// Chooses the delimiter and the columns, and returns the number of their line. A title can have the same words as
     /// a header, but no row fits it.
     fn find_header(&mut self, lines: &[Vec<u8>], needs_step: bool) -> Option<usize> {
-        for (at, line) in
-            lines.iter().enumerate().filter(|(_, line)| line.iter().any(u8::is_ascii_alphabetic) && !line.contains(&0))
-        {
-            if needs_step && !columns::may_name_step(line) {
+        for (at, line) in lines.iter().enumerate() {
+            let text = String::from_utf8_lossy(line);
+            let has_names = line.iter().any(u8::is_ascii_alphabetic) && !line.contains(&0);
+            if !has_names || (needs_step && !columns::may_name_step(&text)) {
                 continue;
             }
-            let mut delimiters: Vec<u8> =
-                DELIMITERS.into_iter().filter(|it| line.contains(it) || (at == 0 && *it == b' ')).collect();
-            delimiters.sort_by_key(|it| (*it == b' ', std::cmp::Reverse(line.split(|byte| byte == it).count())));
-            let Some(&delimiter) = delimiters.first() else { continue };
-            self.set_delimiter(delimiter);
-            self.columns = Columns::new(self.cells(line));
-            let names = &self.columns.names;
-            let after_step = names.iter().skip(self.columns.step.map_or(0, |step| step + 1));
-            let has_values = after_step
-                .take(if needs_step && delimiter != b' ' { 1 } else { usize::MAX })
-                .any(|name| number(name, delimiter).is_some());
-            if has_values || (needs_step && (self.columns.step.is_none() || names.len() < 2)) {
-                continue;
+            let mut delimiters = tables::separators_in(&text);
+            if delimiters.is_empty() && (at == 0 || line.contains(&b' ')) {
+                delimiters.push(b' ');
             }
-            // Units or a damaged row may follow a clear header.
-            let tries = if needs_step && delimiter != b' ' { usize::MAX } else { 1 };
-            for row in lines[at + 1..].iter().filter(|line| !is_filler(line)).take(tries) {
-                let cells = self.cells(row);
-                if self.is_header(&cells) {
-                    break;
-                } else if self.is_row(&cells) {
+            for delimiter in delimiters {
+                self.set_delimiter(delimiter);
+                self.columns = Columns::new(self.cells(line));
+                if self.fits(&lines[at + 1..], needs_step) {
                     return Some(at);
                 }
             }
@@ -227,17 +221,53 @@ impl<'a> LogTable<'a> {
         None
     }
 
+    /// Whether the columns are a header of these lines.
+    fn fits(&mut self, lines: &[Vec<u8>], needs_step: bool) -> bool {
+        let names = &self.columns.names;
+        let is_clear = needs_step && self.delimiter != b' ';
+        let after_step = names.iter().skip(self.columns.step.map_or(0, |step| step + 1));
+        let has_values = after_step.take(if is_clear { 1 } else { usize::MAX }).any(|name| is_number(name));
+        if has_values || (needs_step && (self.columns.step.is_none() || names.len() < 2)) {
+            return false;
+        }
+        // Units or a damaged row may follow a clear header.
+        for row in lines.iter().filter(|line| !is_filler(line)).take(if is_clear { usize::MAX } else { 1 }) {
+            let cells = self.cells(row);
+            if self.is_header(&cells) {
+                return false;
+            } else if self.is_row(&cells) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Learns the decimal mark from the first rows. Returns whether one of their numbers stays ambiguous.
+    fn learn_marks(&mut self, lines: &[Vec<u8>]) -> bool {
+        let rows = lines.iter().filter(|line| !is_filler(line));
+        let cells: Vec<String> = rows.flat_map(|line| self.cells(line)).collect();
+        self.marks = DecimalMarks::new(self.delimiter);
+        self.marks.learn(&cells);
+        self.delimiter == b';' && cells.iter().any(|cell| columns::is_ambiguous(cell, self.marks))
+    }
+
     fn set_delimiter(&mut self, delimiter: u8) {
-        // Building a parser takes far longer than reading a line.
         if std::mem::replace(&mut self.delimiter, delimiter) != delimiter {
-            self.parser = None;
+            self.reader = None;
         }
     }
 
     /// The step may be written as `3/10`.
+    fn step_cell<'c>(&self, cells: &'c [String]) -> Option<&'c str> {
+        cells.get(self.columns.step.or(self.columns.has_index.then_some(0))?)?.split('/').next()
+    }
+
     fn step(&self, cells: &[String]) -> Option<f64> {
-        let cell = cells.get(self.columns.step.or(self.columns.has_index.then_some(0))?)?;
-        number(cell.split('/').next()?, self.delimiter).filter(|step| step.is_finite())
+        number(self.step_cell(cells)?, self.marks).filter(|step| step.is_finite())
+    }
+
+    fn ambiguous_step<'c>(&self, cells: &'c [String]) -> Option<&'c str> {
+        self.step_cell(cells).filter(|cell| columns::is_ambiguous(cell, self.marks))
     }
 
     /// The last cells may be missing, unless spaces hide which ones are.
@@ -246,15 +276,11 @@ impl<'a> LogTable<'a> {
         let is_numbered = self.columns.step.is_some() || self.columns.has_index;
         cells.iter().skip(width).all(String::is_empty)
             && cells.len() >= if self.delimiter == b' ' || !is_numbered { width } else { 2 }
-            && if is_numbered { self.step(cells).is_some() } else { self.has_number(cells) }
-    }
-
-    fn has_number(&self, cells: &[String]) -> bool {
-        cells.iter().any(|cell| number(cell, self.delimiter).is_some())
+            && if is_numbered { self.step(cells).is_some() } else { has_number(cells) }
     }
 
     fn is_header(&self, cells: &[String]) -> bool {
-        if self.has_number(cells) {
+        if has_number(cells) {
             return false;
         }
         let (new, is_as_wide) = (Columns::new(cells.to_vec()), cells.len() == self.columns.names.len());
@@ -310,6 +336,7 @@ impl<'a> LogTable<'a> {
             if self.is_header(&cells) {
                 (self.columns, self.columns_at) = (Columns::new(cells), self.offset - line.len() as u64);
             } else if !is_filler(&line) {
+                self.marks.learn(&cells);
                 return Ok(Some(cells));
             }
         }
@@ -318,33 +345,14 @@ impl<'a> LogTable<'a> {
 
     /// Empty if the line is no complete row.
     fn cells(&mut self, line: &[u8]) -> Vec<String> {
+        let text = String::from_utf8_lossy(line);
+        let mut text = text.trim_start_matches('\u{feff}');
         if self.delimiter == b' ' {
-            return String::from_utf8_lossy(line)
-                .trim_start_matches(['\u{feff}', '#'])
-                .split_whitespace()
-                .map(|cell| cell.trim_matches('"').to_owned())
-                .collect();
+            let cells = text.trim_start_matches('#').split_whitespace();
+            return cells.map(|cell| cell.trim_matches('"').to_owned()).collect();
         }
-        let line = &[line, b"\n"].concat();
-        let (mut text, mut ends) = (vec![0; line.len()], vec![0; line.len() + 1]);
-        let parser = self.parser.get_or_insert_with(|| ReaderBuilder::new().delimiter(self.delimiter).build());
-        parser.reset();
-        let (ReadRecordResult::Record, _, _, count) = parser.read_record(line, &mut text, &mut ends) else {
-            return Vec::new();
-        };
-        let starts = std::iter::once(0).chain(ends.iter().copied());
-        let mut cells: Vec<String> = starts
-            .zip(&ends[..count])
-            .map(|(start, &end)| String::from_utf8_lossy(&text[start..end]).trim().into())
-            .collect();
-        // Where the comma is the decimal mark, a point separates thousands.
-        if self.delimiter == b';' && (self.has_decimal_commas || cells.iter().any(|it| columns::has_decimal_comma(it)))
-        {
-            for cell in cells.iter_mut().filter(|cell| columns::has_thousands_points(cell)) {
-                cell.retain(|letter| letter != '.');
-            }
-        }
-        cells
+        let reader = self.reader.get_or_insert_with(|| RecordReader::new(self.delimiter, true));
+        reader.read(&mut text).unwrap_or_default().iter().map(|cell| cell.trim().to_owned()).collect()
     }
 
     /// Adds the row that was read last, unless the job was submitted with it.
@@ -365,14 +373,18 @@ impl<'a> LogTable<'a> {
     fn add(&self, cells: &[String], position: &mut LogPosition, log: &LogFile, batch: &mut LineBatch) {
         let (columns, table) = (&self.columns, &mut position.table);
         table.count(&columns.names, cells);
+        if let Some(cell) = self.ambiguous_step(cells) {
+            let doubt = format!("rows with steps such as {cell} are skipped, {AMBIGUOUS}");
+            return note_once(batch, position.source, log, &doubt);
+        }
         if !self.is_row(cells) {
-            position.is_damaged |= table.last_step.is_some() || self.has_number(cells);
+            position.is_damaged |= table.last_step.is_some() || has_number(cells);
             return;
         }
         let (given, last) = (self.step(cells), table.last_step);
         table.has_fractions |=
             given.is_none_or(|step| step.fract() != 0.0 || (columns.step.is_none() && Some(step as i64) <= last));
-        if let Some(epoch) = columns.epoch.and_then(|at| number(cells.get(at)?, self.delimiter)).map(|it| it as i64) {
+        if let Some(epoch) = columns.epoch.and_then(|at| number(cells.get(at)?, self.marks)).map(|it| it as i64) {
             let is_later = table.last_epoch.replace(epoch).is_some_and(|before| before < epoch);
             // Lightning lets a model choose the step of some rows.
             table.has_fractions |= is_later && given.map(|step| step as i64) < last && log.name() != OF_LIGHTNING;
@@ -391,10 +403,20 @@ impl<'a> LogTable<'a> {
             ((position.source, Logger::Csv, log.directory()), log.version.changed_unix_ms() as f64 / 1e3);
         for (at, (column, cell)) in columns.names.iter().zip(cells).enumerate().skip(columns.has_index.into()) {
             let name = columns.pair.filter(|pair| pair.1 == at).and_then(|pair| cells.get(pair.0)).unwrap_or(column);
-            match (number(cell, self.delimiter), phase) {
+            match (number(cell, self.marks), phase) {
                 _ if name.is_empty() || (columns.step == Some(at) && !table.has_fractions) => {}
+                (Some(_), _) if name.contains(char::REPLACEMENT_CHARACTER) => {
+                    doubt.get_or_insert_with(|| {
+                        format!("the name {name:.40} is not UTF-8 text; write the log in UTF-8")
+                    });
+                }
                 (Some(value), Some(phase)) => batch.add_point(source, &format!("{phase}/{name}"), value, step, unix_s),
                 (Some(value), None) => batch.add_point(source, name, value, step, unix_s),
+                _ if columns::is_ambiguous(cell, self.marks) => {
+                    doubt.get_or_insert_with(|| {
+                        format!("cells such as {cell:.40} in the column {name:.40} are skipped, {AMBIGUOUS}")
+                    });
+                }
                 _ if columns::is_unclear(cell) => {
                     doubt.get_or_insert_with(|| {
                         format!("cells such as {cell:.40} in the column {name:.40} are skipped; write plain numbers")
@@ -403,9 +425,15 @@ impl<'a> LogTable<'a> {
                 _ => {}
             }
         }
-        if let Some(doubt) = doubt.filter(|_| batch.doubted.insert(position.source)) {
-            batch.notes.push(format!("{}: {doubt}", log.shown));
+        if let Some(doubt) = doubt {
+            note_once(batch, position.source, log, &doubt);
         }
+    }
+}
+
+fn note_once(batch: &mut LineBatch, source: u64, log: &LogFile, doubt: &str) {
+    if batch.doubted.insert(source) {
+        batch.notes.push(format!("{}: {doubt}", log.shown));
     }
 }
 
