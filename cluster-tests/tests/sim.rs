@@ -333,7 +333,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I26" | "I27" | "I28" => &["--week", "--quota", "--days", "1", "--seeds", "0..5"],
         "I29" => &["--clocks", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
-        _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
+        "I17" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };

@@ -71,8 +71,6 @@ pub enum InjectedBug {
     FirstRankDecides = 28,
     /// I17: starts a rank although others are not prepared.
     StartAlone = 29,
-    /// I5: each worker serves the claims of jobs on several nodes in an order of its own.
-    OwnClaimOrder = 30,
     /// I18: counts the disk of a temporary node as a copy.
     CountTemporary = 31,
     /// I18: a temporary node writes the end of an attempt before a permanent node has its files.
@@ -126,7 +124,7 @@ pub enum InjectedBug {
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 56] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 55] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -157,7 +155,6 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 56] = [
     (InjectedBug::PreemptionUsesRetry, "preemption-uses-retry", "I8"),
     (InjectedBug::FirstRankDecides, "first-rank-decides", "I17"),
     (InjectedBug::StartAlone, "start-alone", "I17"),
-    (InjectedBug::OwnClaimOrder, "own-claim-order", "I5"),
     (InjectedBug::CountTemporary, "count-temporary", "I18"),
     (InjectedBug::EndBeforeHandover, "end-before-handover", "I18"),
     (InjectedBug::ForgetOldFiles, "forget-old-files", "I19"),

@@ -1,6 +1,6 @@
 //! I17: the ranks of a job on several nodes start together or not at all, and its success comes from one round.
 //!
-//! Injected bugs: `start-alone`, `first-rank-decides`. That the oldest job starts is a part of I5 (`own-claim-order`).
+//! Injected bugs: `start-alone`, `first-rank-decides`. That the oldest job starts is a part of I5.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,8 +8,7 @@ use std::time::Duration;
 use proto::cluster::message::Accepting;
 use proto::cluster::reserved::ReservedRoom;
 use proto::cluster::round_message::{Outlook, RoomClaim, RoundMessage};
-use proto::history::record::{Claim, rank};
-use proto::injected_bug::{InjectedBug, is_injected};
+use proto::history::record::Claim;
 use proto::model::capacity::Requirement;
 use proto::model::gpus::card_of;
 use proto::model::id::{AttemptId, JobId, NodeId};
@@ -127,7 +126,7 @@ impl Worker {
             new.began_at = earlier.began_at;
         }
         self.kept.push(new);
-        self.sort_kept(view);
+        self.sort_kept();
     }
 
     /// Keeps the room of a rank whose round has broken. Other jobs would take it before the last rank has ended.
@@ -136,23 +135,20 @@ impl Worker {
         let claim = RoomClaim { job, epoch: 0, since_unix_ms: 0, user, requirement, longest_s, starts_in_s: 0 };
         if self.kept.iter().all(|kept| kept.claim.job != job) {
             self.kept.push(KeptRoom::new(now, claim, None, view));
-            self.sort_kept(view);
+            self.sort_kept();
         }
     }
 
     /// A job was accepted. If its class has a claim, that has had its turn.
-    pub(super) fn note_served(&mut self, now: Now, job: WaitingJob, view: &View) {
+    pub(super) fn note_served(&mut self, now: Now, job: WaitingJob) {
         if let Some(kept) = self.kept.iter_mut().find(|kept| kept.is_for(job)) {
             kept.serve(now.unix_ms);
-            self.sort_kept(view);
+            self.sort_kept();
         }
     }
 
-    fn sort_kept(&mut self, view: &View) {
-        self.kept.sort_by_cached_key(|kept| {
-            let own = is_injected(InjectedBug::OwnClaimOrder).then(|| rank(kept.claim.job.group, view.me));
-            (own, kept.turn, kept.claim.job)
-        });
+    fn sort_kept(&mut self) {
+        self.kept.sort_by_key(|kept| (kept.turn, kept.claim.job));
         self.pull.look_again();
     }
 

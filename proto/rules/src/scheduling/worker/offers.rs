@@ -59,7 +59,7 @@ impl Worker {
                 } else {
                     self.accept(attempt, slot)
                 }
-                self.note_served(now, waiting, view);
+                self.note_served(now, waiting);
                 // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
                 if spec.requirement.gpus > 0 {
                     self.run_next(now, view, out);
