@@ -286,11 +286,10 @@ fn of_several(
     let (able, start) = (nodes.iter().filter(|node| node.is_passing).count(), format!("{NEEDS_NODES} {needed} nodes"));
     Some(match nodes.iter().find(|node| !node.lacks.is_empty() && node.is_passing == (able >= needed)) {
         next if able < needed => {
+            let help =
+                next.and_then(upgrade_help).unwrap_or_else(|| "add nodes, or submit it again with fewer".to_owned());
             let next = next.map(|next| format!("; {} {}", next.node.name, next.lacks.join(", "))).unwrap_or_default();
-            (
-                format!("{start}, but only {able} can run it{next}"),
-                "add nodes, or submit it again with fewer".to_owned(),
-            )
+            (format!("{start}, but only {able} can run it{next}"), help)
         }
         _ if *alike < needed => (
             format!("{start} of one site with equal GPUs, but only {alike} are alike"),
@@ -444,14 +443,20 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
     let has_unfit_gpu = |node: &&UnmetRequirements| matches!(&node.lacks[..], [only] if only.contains(AND_DRIVER));
     let nearest = nodes.iter().find(has_unfit_gpu).unwrap_or(nearest);
     let lacks = nearest.lacks.join(", ");
-    let help = if nearest.lacks.iter().all(|lack| lack.starts_with(NEEDS_UPGRADE)) {
-        format!("upgrade fnode on {}; the job then starts by itself", nearest.node.name)
+    let help = if let Some(help) = upgrade_help(nearest) {
+        help
     } else if nearest.lacks.iter().any(|lack| lack.contains(FOR_PACKAGES)) {
         OTHER_PACKAGES.to_owned()
     } else {
         "add a node that meets the requirements, or lower them with: fnode job edit".to_owned()
     };
     (format!("no node can run it; the closest match is {}: {lacks}", nearest.node.name), help)
+}
+
+/// `None` unless an upgrade is all that the node lacks.
+fn upgrade_help(node: &UnmetRequirements) -> Option<String> {
+    let is_all = node.lacks.iter().all(|lack| lack.starts_with(NEEDS_UPGRADE));
+    is_all.then(|| format!("upgrade fnode on {}; the job then starts by itself", node.node.name))
 }
 
 /// A sentence for an unmet requirement. `required` are the requirements of the job.

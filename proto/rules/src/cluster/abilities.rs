@@ -103,6 +103,21 @@ mod tests {
     }
 
     #[test]
+    fn new_work_leaves_its_quota_to_an_older_coordinator_with_waiting_jobs() {
+        use crate::test_support::{ME, TWO, changed, group, spec, submitted, view};
+        let mut view = view(&[TWO]);
+        view.nodes.get_mut(&ME).unwrap().capacity.labels = proto::model::protocol::node_labels();
+        view.policy.apply("quota/vision", Some(r#"{"cpu_milli":2000}"#));
+        let new = changed(spec(1_000), |spec| view.require_protocol(&mut spec.requirement));
+        submitted(&mut view, group(1), new, 1, ME);
+        assert!(!view.is_quota_elsewhere(group(1)));
+        submitted(&mut view, group(2), spec(1_000), 1, TWO);
+        assert!(view.is_quota_elsewhere(group(1)));
+        view.groups.get_mut(&group(2)).unwrap().record.tally.running = 1;
+        assert!(!view.is_quota_elsewhere(group(1)), "the log has the jobs that run");
+    }
+
+    #[test]
     fn a_share_counts_as_its_part_of_the_smallest_card() {
         use proto::cluster::message::Accepting;
         use proto::{ByteSize, Capacity, Gpu};

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use proto::cluster::group_kind::GroupKind;
+use proto::cluster::group_kind::{GroupKind, not_begun};
 use proto::cluster::live_group::LiveGroup;
 use proto::cluster::message::{Accepting, Advert};
 use proto::cluster::reserved::{QueueNotes, ReservedRoom};
 use proto::history::entry::Position;
 use proto::history::log::VersionVector;
-use proto::history::record::{JobRecord, NodeRecord, Record, RecordKey};
+use proto::history::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use proto::injected_bug::{InjectedBug, is_injected};
 use proto::model::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use proto::model::id::{GroupId, JobId, NodeId};
@@ -211,6 +211,28 @@ impl View {
             && !is_injected(InjectedBug::QuotaPerCoordinator);
         let nodes = Nodes { me: self.me, all: &self.nodes };
         is_limited.then(|| nodes.responsible(b"queue", Duty::Queue(self, group)))?
+    }
+
+    /// Whether only another node may start jobs under the quotas of `group` now. That is also so while a node of the
+    /// release before has waiting jobs under one of them: it knows nothing of this node's offers.
+    pub(crate) fn is_quota_elsewhere(&self, group: GroupId) -> bool {
+        let Some((coordinator, spec)) = self.quota_coordinator(group).zip(self.spec(group)) else { return false };
+        if coordinator != self.me {
+            return true;
+        }
+        let older: Vec<NodeId> = self.peers().filter(|&node| self.needs_upgrade(node, spec)).collect();
+        !older.is_empty() && self.groups.values().any(|live| self.competes_under_quota(&live.record, spec, &older))
+    }
+
+    /// Whether one of `coordinators` may start a job of `record` under a quota that `spec` is under, too.
+    fn competes_under_quota(&self, record: &GroupRecord, spec: &GroupSpec, coordinators: &[NodeId]) -> bool {
+        let Some((claim, submitted)) = record.claim.zip(record.submitted.as_ref()) else { return false };
+        let other = &submitted.spec;
+        coordinators.contains(&claim.coordinator)
+            && (other.user == spec.user || other.project == spec.project)
+            && not_begun(record, other) > 0
+            && !record.is_on_hold(None)
+            && self.policy.limits(other)
     }
 
     /// Updates the view with a changed record. Finished groups are removed.

@@ -109,7 +109,7 @@ impl Coordinator {
             let Some((&first, spec)) = groups.peek().and_then(|first| Some((first, view.spec(*first)?))) else {
                 continue;
             };
-            if view.quota_coordinator(first).is_some_and(|node| node != view.me) {
+            if view.is_quota_elsewhere(first) {
                 continue;
             }
             let last_turn_unix_ms = self.last_turn_unix_ms(now, spec, view);

@@ -36,7 +36,7 @@ impl Coordinator {
     /// The number of further jobs of `group` that this node may offer beside the plan.
     pub(super) fn allowed(&self, ledger: &Ledger, group: GroupId, view: &View) -> u64 {
         let Some(spec) = view.spec(group).filter(|spec| view.policy.limits(spec)) else { return u64::MAX };
-        if self.planning.is_held || view.quota_coordinator(group).is_some_and(|node| node != view.me) {
+        if self.planning.is_held || view.is_quota_elsewhere(group) {
             return 0;
         }
         let mut ledger = ledger.clone();
