@@ -89,7 +89,8 @@ class Anywhere:
         self.write({"data/rows": "1\n"})
         self.sh("true", f"--input=data={job}")
         self.write({"data/rows": "2\n"})
-        self.assertIn("would hide your data/rows", self.sh("true", f"--input=data={job}", code=2).stderr)
+        refused = 1 if self.is_laptop else 2
+        self.assertIn("would hide your data/rows", self.sh("true", f"--input=data={job}", code=refused).stderr)
         self.assertEqual(self.sh("cat data/rows", f"--input=data={job}", "--files=!/data").stdout, "1\n")
 
 

@@ -294,8 +294,11 @@ class Steps(desk_case.DeskCase):
         script = f"echo >> {tries}; wc -l < {tries} > tries; test $(cat tries) = $FNODE_ARRAY_INDEX"
         self.fnode("submit", "--name", "seeds", "--array", "1-3", "--wait", "--", "sh", "-c", script, code=1)
         self.fnode("job", "rerun", "seeds", "--failed", "--wait", code=1)
+        repair = json.loads(self.fnode("job", "show", "seeds", "--json").stdout)["id"]
         self.assertIn("has not completed", self.sh("true", "--input", "seeds", code=2).stderr)
-        self.fnode("job", "rerun", "seeds", "--failed", "--wait")
+        self.fnode("job", "rerun", "seeds/2", "--wait", "--", "sh", "-c", "echo 2 > tries")
+        self.assertIn("has not completed", self.sh("true", "--input", "seeds", code=2).stderr)
+        self.fnode("job", "rerun", repair, "--failed", "--wait")
         done = self.sh("cat inputs/seeds/*/tries", "--input", "seeds")
         self.assertEqual(done.stdout, "1\n2\n3\n")
         self.assertNotIn("warning", done.stderr)

@@ -67,13 +67,13 @@ pub struct Choices {
     /// When the files were edited that have changed in the last seconds. See `blobs::DirSurvey::recent_edits`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub recent_edits: BTreeMap<String, i64>,
-    /// In a rerun of the failed jobs of an array: the id of that array.
+    /// In a rerun of some jobs of an array: the id of that array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs: Option<String>,
 }
 
 impl Choices {
-    /// The array whose failed jobs this one repeats.
+    /// The array of which this one repeats some jobs.
     #[must_use]
     pub fn repaired_array(&self) -> Option<proto::GroupId> {
         self.repairs.as_ref()?.parse::<proto::JobId>().ok().map(|array| array.group)

@@ -44,8 +44,10 @@ pub(super) async fn add_inputs(
             }
             scope::check_flow(node, &format!("job {on}"), &theirs.project, &spec.project)?;
         }
-        if let Some(theirs) = group.submitted.as_ref().filter(|_| on.member == Member::Only) {
-            check_repaired(node, &input, &theirs.spec).await?;
+        if let Some(theirs) = group.submitted.as_ref().filter(|_| on.member == Member::Only)
+            && let Some(array) = check_repaired(node, &input, &theirs.spec).await?
+        {
+            accept_failed(spec, earlier, &input, [named, JobId::only(array)])?;
         }
         if !has_ended(on, &group, job.as_ref()) {
             if spec.after.iter().all(|it| it.on != named) {
@@ -83,8 +85,10 @@ fn accept_failed(
     ))
 }
 
-/// A rerun of the failed jobs of an array stands for the whole array. Checks that the rest of it can be an input, too.
-async fn check_repaired(node: &NodeHandle, input: &StepInput, repair: &GroupSpec) -> Result<(), ApiError> {
+/// A rerun of some jobs of an array stands for the whole array. Checks that the rest of it can be an input, too. Returns
+/// an array with a job that has neither completed nor been repeated.
+async fn check_repaired(node: &NodeHandle, input: &StepInput, repair: &GroupSpec) -> Result<Option<GroupId>, ApiError> {
+    let (mut repeated, mut incomplete) = (vec![repair.clone()], None);
     let mut repaired = Choices::of(&repair.env).repaired_array();
     while let Some(array) = repaired {
         let Some(whole) = job_records(node, JobId::only(array)).await?.0.submitted.map(|it| it.spec) else { break };
@@ -96,9 +100,22 @@ async fn check_repaired(node: &NodeHandle, input: &StepInput, repair: &GroupSpec
             return Err(ErrorBody::bad_input(message, "name the single jobs, as in ID/3").into());
         }
         check_source(input, &whole, Member::Only)?;
+        let (source, later) = (node.sweeps().stored(), repeated.clone());
+        let count = move || {
+            let mut usable = 0;
+            source.visit_jobs(array, &mut |member, job| {
+                usable +=
+                    u64::from(job.state() == proto::JobState::Completed || later.iter().any(|it| it.contains(member)));
+            })?;
+            Ok::<_, NodeError>(usable)
+        };
+        if blocking(count).await? < whole.len() {
+            incomplete = incomplete.or(Some(array));
+        }
         repaired = Choices::of(&whole.env).repaired_array();
+        repeated.push(GroupSpec::clone(&whole));
     }
-    Ok(())
+    Ok(incomplete)
 }
 
 /// The specification of a job, and whether it has ended without success.

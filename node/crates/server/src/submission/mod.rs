@@ -211,7 +211,7 @@ pub async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) -> Resu
 /// Merges changes into what was asked for an earlier job, and derives its specification anew. The earlier dependencies go,
 /// because they have ended or may never succeed.
 pub async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: RerunRequest) -> Result<(), ApiError> {
-    spec.after.clear();
+    let waited_for = std::mem::take(&mut spec.after);
     if spec.check_readable().is_err() {
         // Its adoption refuses it.
         return Ok(());
@@ -233,6 +233,8 @@ pub async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: RerunReque
         request.set_files(bundle, changes.environment, changes.checkout);
     }
     request.check_files()?;
+    // They say whether an input may have failed.
+    spec.after = waited_for;
     let mut new = derive(node, &request, (None, spec.user.clone()), Some(spec)).await?;
     new.env.extend(of_node);
     new.near.append(&mut spec.near);

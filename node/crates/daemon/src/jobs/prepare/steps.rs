@@ -247,7 +247,7 @@ fn source(jobs: &Jobs, job: JobId, has_all_trials: bool) -> Result<Option<Source
     Ok((!any_awaits(&source.jobs)).then_some(source))
 }
 
-/// Adds the other jobs of the arrays whose failed jobs `repair` has repeated. Blocks.
+/// Adds the other jobs of the arrays of which `repair` repeats some. Blocks.
 fn add_repaired(jobs: &Jobs, repair: &proto::GroupSpec, source: &mut Source) -> Result<(), NodeError> {
     let mut repaired = Choices::of(&repair.env).repaired_array();
     while let Some(array) = repaired {

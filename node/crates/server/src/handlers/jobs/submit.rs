@@ -118,7 +118,9 @@ pub(crate) async fn rerun(
     check_kind(id, &spec)?;
     if request.failed {
         spec.array = failed_indices(&node, id, &submitted.spec).await?;
-        Choices::edit(&mut spec.env, |it| it.repairs = Some(id.to_string()));
+    }
+    if request.failed || (id.member != Member::Only && !proto::sweep::is_sweep(&submitted.spec)) {
+        Choices::edit(&mut spec.env, |it| it.repairs = Some(id.group.to_string()));
     }
     let found =
         if request.resume { Some(resume_of(&node, (id, has_ended), &submitted.spec, job).await?) } else { None };
