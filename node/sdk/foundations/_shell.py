@@ -61,6 +61,11 @@ def _request(variables: Mapping[str, str], named: Collection[str], directory: st
     """The ``ShellRequest``."""
     settings = _project_file.read(directory)
     withheld = [*settings["withhold"], *_withheld_by_user()]
+    for text in withheld:
+        if any(letter.isspace() or letter in ",;$=" for letter in text):
+            raise ConfigurationError(
+                f"withhold: {text!r} is no name of a variable; list each name by itself, without $"
+            )
     roots = {os.path.realpath(directory), os.path.abspath(directory)}
     sent = {}
     for name, value in variables.items():

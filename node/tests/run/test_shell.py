@@ -52,6 +52,12 @@ class Anywhere:
         seen = self.seen("--env=none", "--env=ONE", ONE="1", OTHER="1")
         self.assertEqual(("ONE" in seen, "OTHER" in seen), (True, False))
 
+    def test_an_entry_of_withhold_that_is_no_name_is_refused(self):
+        for entry in "ONE, TWO", "$ONE", "ONE ":
+            self.write({"fnode.toml": f'withhold = ["{entry}"]'})
+            done = self.lab.execute([*self.program, "run", "--", "true"], cwd=self.project)
+            self.assertIn("is no name of a variable", done.stderr)
+
     def test_a_path_into_the_directory_leads_into_the_copy_if_the_job_gets_it(self):
         self.write({"data/rows": "sent", "large/rows": "not sent", ".fnodeignore": "large\n"})
         paths = {"DATA": self.project / "data", "LARGE": self.project / "large", "OUT": self.project / "new"}

@@ -79,7 +79,7 @@ def read(root: str, prefix: str) -> Patterns:
         raise ConfigurationError(f"cannot read {path}: it is not a file, or links to none; correct or remove it")
     for number, line in enumerate(text.read(path).split("\n"), 1):
         place = f"cannot read {path}: line {number}"
-        pattern = _as_meant(line, place)
+        pattern = _as_meant(line, place, os.path.dirname(path))
         try:
             patterns.add(pattern)
         except ValueError as error:
@@ -87,7 +87,7 @@ def read(root: str, prefix: str) -> Patterns:
     return patterns
 
 
-def _as_meant(line: str, place: str) -> str:
+def _as_meant(line: str, place: str, directory: str) -> str:
     """A line in the syntax of git, for which ``./data`` and ``data # large`` would match nothing."""
     if line.lstrip().startswith("#"):
         return ""
@@ -96,11 +96,19 @@ def _as_meant(line: str, place: str) -> str:
         why = "it is unclear whether # begins a comment; write a space after it, or \\# in a name"
     elif re.search(r'\\[\w.*]|^".*"\s*$', pattern):
         why = "this pattern would match nothing; write / between directories, and no quotes"
-    elif re.match(r"!?\.\./", pattern):
-        why = "this pattern would match nothing; name only paths below this file"
+    elif re.match(r"!?(\.\.|~)/", pattern) or _is_absolute_in(pattern.lstrip("!"), directory):
+        why = "this pattern would match nothing; name only paths below this file, and begin them there"
+    elif re.search(r"^!?[ \t]+\S|//|, |/# ", pattern):
+        why = "this pattern would match nothing; write one on each line, unindented, with a space before a comment"
     else:
         return re.sub(r"^(!?)\./", r"\1/", pattern)
     raise ConfigurationError(f"{place}: {why}")
+
+
+def _is_absolute_in(pattern: str, directory: str) -> bool:
+    """Whether a pattern begins with the whole path of its directory, which git would look for below that."""
+    whole = os.path.abspath(directory)
+    return f"{pattern}/".startswith(f"{whole}/") and whole.count("/") > 1 and not os.path.exists(whole + whole)
 
 
 def excludes(above: Sequence[Patterns], path: str, is_directory: bool) -> bool:

@@ -31,14 +31,14 @@ pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
     let mut patterns = GitignoreBuilder::new(directory);
     let invalid = |place: String, error| refuse(format!("{place}{error}; {IGNORE_FILE} uses the syntax of .gitignore"));
     for (index, line) in proto::text::decode(&bytes).map_err(refuse)?.lines().enumerate() {
-        let pattern = as_meant(line).map_err(|why| refuse(format!("line {}: {why}", index + 1)))?;
+        let pattern = as_meant(line, directory).map_err(|why| refuse(format!("line {}: {why}", index + 1)))?;
         patterns.add_line(None, &pattern).map_err(|error| invalid(format!("line {}: ", index + 1), error))?;
     }
     patterns.build().map_err(|error| invalid(String::new(), error))
 }
 
 /// A line in the syntax of git, for which `./data` and `data # large` would match nothing.
-fn as_meant(line: &str) -> Result<String, &'static str> {
+fn as_meant(line: &str, directory: &Path) -> Result<String, &'static str> {
     if line.trim_start().starts_with('#') {
         return Ok(String::new());
     }
@@ -51,11 +51,22 @@ fn as_meant(line: &str) -> Result<String, &'static str> {
     let (sign, path) = pattern.split_at(pattern.starts_with('!').into());
     if is_of_windows(pattern) {
         Err("this pattern would match nothing; write / between directories, and no quotes")
-    } else if path.starts_with("../") {
-        Err("this pattern would match nothing; name only paths below this file")
+    } else if path.starts_with("../") || path.starts_with("~/") || is_absolute_in(path, directory) {
+        Err("this pattern would match nothing; name only paths below this file, and begin them there")
+    } else if !path.trim().is_empty()
+        && (path.starts_with([' ', '\t']) || ["//", ", ", "/# "].iter().any(|slip| path.contains(slip)))
+    {
+        Err("this pattern would match nothing; write one on each line, unindented, with a space before a comment")
     } else {
         Ok(path.strip_prefix("./").map_or_else(|| pattern.to_owned(), |below| format!("{sign}/{below}")))
     }
+}
+
+/// Whether a pattern begins with the whole path of its `directory`. Git reads `/data/x` in `/data` as `/data/data/x`.
+fn is_absolute_in(pattern: &str, directory: &Path) -> bool {
+    let Ok(whole) = std::path::absolute(directory) else { return false };
+    let as_git_reads = directory.join(whole.strip_prefix("/").unwrap_or(&whole));
+    Path::new(pattern).starts_with(&whole) && whole.components().count() > 2 && !as_git_reads.exists()
 }
 
 /// Whether a pattern has backslashes between directories, or the quotes that `echo` of Windows writes.

@@ -58,6 +58,12 @@ pub(super) async fn store(
 }
 
 fn variables(named: &BTreeSet<String>, withheld: &[String]) -> Result<BTreeMap<String, String>, CliError> {
+    if let Some(text) = withheld.iter().find(|text| text.contains(|it: char| it.is_whitespace() || ",;$=".contains(it)))
+    {
+        return Err(CliError::Wrong(format!(
+            "withhold: {text:?} is no name of a variable; list each name by itself, without $"
+        )));
+    }
     let patterns = withheld.iter().filter(|text| !text.is_empty()).map(|text| Pattern::parse(text));
     let patterns: Vec<Pattern> =
         patterns.collect::<Result<_, _>>().map_err(|error| CliError::Wrong(format!("withhold: {error}")))?;

@@ -164,8 +164,15 @@ impl FilterParser<'_> {
     fn all(&mut self, depth: usize) -> Result<SearchFilter, ErrorBody> {
         let mut filters = vec![self.term(depth)?];
         while !matches!(self.tokens.peek(), None | Some(Token::Symbol("or" | ")"))) {
-            self.accept("and");
-            filters.push(self.term(depth)?);
+            let is_joined = self.accept("and") || matches!(filters.last(), Some(SearchFilter::Word(_)));
+            let next = self.term(depth)?;
+            // `duration < 5 min` would search for "min" among the jobs below 5 ms.
+            if !is_joined && let SearchFilter::Word(word) = &next {
+                return Err(invalid(&format!(
+                    "{word:?} follows a condition; put a value with spaces in quotes, or write \"and\" before a word"
+                )));
+            }
+            filters.push(next);
         }
         Ok(if filters.len() == 1 { filters.remove(0) } else { SearchFilter::All(filters) })
     }
@@ -215,7 +222,7 @@ impl FilterParser<'_> {
             _ if is_time => return self.time_condition(column, operator, &text),
             SearchColumn::Id if let (Ok(id), "=") = (text.parse(), operator) => return Ok(SearchFilter::Ids(vec![id])),
             SearchColumn::State if !JobStatus::parse_set(&text).is_ok_and(|states| states.len() == 1) => {
-                return Err(wrong("one of queued, running, completed, failed and stopped"));
+                return Err(wrong("one of queued, running, completed, failed, stopped and skipped"));
             }
             SearchColumn::Duration => {
                 let with_unit = api::text::duration::parse(&text, api::text::duration::CapitalM::Unclear);
