@@ -73,10 +73,10 @@ class Options(unittest.TestCase):
         ada.run("secret", "set", "KEY", input="value")
         lab.start("t", "--temporary", "--pool", "spare", "--cpus", "0.1", config='containers = "off"\n')
         lab.meet()
+        lab.run("a", "resume")
+        ended = ada.json("submit", "--no-bundle", "--wait", "--", "true")["id"]
+        lab.run("a", "pause")
         earlier = ada.json("submit", "--no-bundle", "--", "true")["id"]
-        ended = ada.json("submit", "--no-bundle", "--", "true")["id"]
-        ada.run("stop", ended)
-        until(lambda: ada.json("job", "show", ended)["state"] == "stopped")
         cls.sets = [text.replace("EARLIER", earlier).replace("ENDED", ended).split() for text in SETS]
         for name in sorted(KINDS.keys() - keywords(sum(cls.sets, []))):
             cls.sets.append(["--" + name.replace("_", "-") + {"flag": "", "duration": "=7m"}.get(KINDS[name], "=2")])
