@@ -1,5 +1,6 @@
 """A cluster of the real program of the last release is upgraded node by node, while it works."""
 
+import itertools
 import os
 import subprocess
 import unittest
@@ -60,3 +61,18 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(nodes.run(node, "logs", running), "start\nend\n")
             self.assertEqual(self.fetched(node, queued, "key.txt"), "made-up\n")
             self.assertEqual(self.fetched(node, waiting, "where.txt"), "c 0.5\n")
+
+    def test_old_and_new_work_keep_one_quota_together(self):
+        nodes, ledger = self.nodes, self.nodes.shared / "ledger"
+        script = f"echo 1 >> {ledger}; sleep 2; echo -1 >> {ledger}"
+        options = "--array", "1-4", "--cpus", "0.05", "--project", "limited"
+        nodes.reached("a", nodes.submit("a", "true", "--project", "limited"), "completed")
+        nodes.run("a", "project", "quota", "limited", "--cpus", "0.1")
+        self.upgrade("a")
+        ledger.write_text("")
+        old = nodes.submit("c", script, *options)
+        until(lambda: ledger.read_text(), "the old work has begun")
+        for job in nodes.submit("a", script, *options), old:
+            nodes.reached("a", job, "completed")
+        changes = list(map(int, ledger.read_text().split()))
+        self.assertEqual((len(changes), max(itertools.accumulate(changes))), (16, 2))
