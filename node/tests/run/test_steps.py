@@ -303,6 +303,18 @@ class Steps(desk_case.DeskCase):
         self.assertEqual(done.stdout, "1\n2\n3\n")
         self.assertNotIn("warning", done.stderr)
 
+    def test_repairs_of_single_jobs_add_up_also_for_the_rerun_of_a_reader(self):
+        self.write({"code": ""})
+        script = "echo $WORD > word; test $WORD$FNODE_ARRAY_INDEX != old2"
+        words = "--name", "parts", "--array", "1-3", "--env=WORD=old", "--wait"
+        self.fnode("submit", *words, "--", "sh", "-c", script, code=1)
+        reader = "cat inputs/parts/*/word", "--input", "parts"
+        self.sh(*reader, "--after", "parts:all_done", "--name", "joiner")
+        for index, word in (2, "two"), (3, "three"):
+            self.fnode("job", "rerun", f"parts/{index}", f"--env=WORD={word}", "--wait")
+        self.assertEqual(self.sh(*reader).stdout, "old\ntwo\nthree\n")
+        self.assertEqual(self.fnode("job", "rerun", "joiner", "--follow").stdout, "old\ntwo\nthree\n")
+
     def test_a_failed_input_is_taken_only_on_request_and_a_rerun_reads_the_repaired_one(self):
         self.write({"code": ""})
         self.sh(

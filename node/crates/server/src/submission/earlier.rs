@@ -132,7 +132,32 @@ async fn repetition(node: &NodeHandle, failed: JobId) -> Option<JobId> {
     let (new, _) = outcome(node, id).await.filter(|it| !it.1)?;
     let is_same = (&old.user, &old.project, &old.command, &old.params_json)
         == (&new.user, &new.project, &new.command, &new.params_json);
-    (is_same && id.group > failed.group && (old.array == new.array || new.contains(id.member))).then_some(id)
+    let covers_all = old.array == new.array || new.contains(id.member) || repairs(node, &new, failed.group).await;
+    (is_same && id.group > failed.group && covers_all).then_some(id)
+}
+
+/// Whether `spec` repeats some jobs of `array`, or of one of its repairs.
+async fn repairs(node: &NodeHandle, spec: &GroupSpec, array: GroupId) -> bool {
+    let mut repaired = Choices::of(&spec.env).repaired_array();
+    while let Some(earlier) = repaired.filter(|&earlier| earlier != array) {
+        let whole = outcome(node, JobId::only(earlier)).await;
+        repaired = whole.and_then(|(whole, _)| Choices::of(&whole.env).repaired_array());
+    }
+    repaired.is_some()
+}
+
+/// The newest repair of `array` that its name means, or else the array. A further repair builds on it, so that the
+/// reruns of `seeds/2` and of `seeds/3` both count.
+pub(crate) async fn last_repair(node: &NodeHandle, array: GroupId, spec: &GroupSpec) -> GroupId {
+    if !spec.name.is_empty()
+        && let Ok(newest) = job_id(node, &spec.name).await
+        && let Some((later, _)) = outcome(node, newest).await
+        && (&later.user, &later.project) == (&spec.user, &spec.project)
+        && repairs(node, &later, array).await
+    {
+        return newest.group;
+    }
+    array
 }
 
 /// Names a save among the files that a rerun keeps. A job with new files got that warning from its preparation.

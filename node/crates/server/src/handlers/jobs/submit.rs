@@ -120,7 +120,8 @@ pub(crate) async fn rerun(
         spec.array = failed_indices(&node, id, &submitted.spec).await?;
     }
     if request.failed || (id.member != Member::Only && !proto::sweep::is_sweep(&submitted.spec)) {
-        Choices::edit(&mut spec.env, |it| it.repairs = Some(id.group.to_string()));
+        let repaired = submission::earlier::last_repair(&node, id.group, &submitted.spec).await;
+        Choices::edit(&mut spec.env, |it| it.repairs = Some(repaired.to_string()));
     }
     let found =
         if request.resume { Some(resume_of(&node, (id, has_ended), &submitted.spec, job).await?) } else { None };
