@@ -89,7 +89,19 @@ def read(directory: str) -> dict[str, Any]:
         raise ConfigurationError(f"cannot read {path}: {error.strerror}; make it readable") from None
     except ValueError as error:
         raise ConfigurationError(f"{path}: {error}; {_EXAMPLES}") from None
+    for pattern in values["shared"]:
+        if _matches_nothing(pattern, os.path.dirname(path)):
+            remedy = "list each path by itself, as it is named from this folder, with / between its parts"
+            raise ConfigurationError(f"{path}: {pattern!r} in shared would match nothing; {remedy}")
     return values
+
+
+def _matches_nothing(pattern: str, directory: str) -> bool:
+    """A slip in a pattern with ``!`` would show a private file to all readers."""
+    path = pattern[1:] if pattern.startswith("!") else pattern
+    is_absolute = directory.count("/") > 1 and f"{path}/".startswith(f"{directory}/")
+    has_slip = any(slip in path for slip in ("\\", ", ", "//"))
+    return is_absolute or has_slip or path.startswith(("./", "../", "~/", "$", " "))
 
 
 def is_project_name(name: str) -> bool:

@@ -35,6 +35,7 @@ FILES = [
     ('shared = "*.csv"', None),
     ('shared = ["a" "b"]', None),
     ('shared = ["a", 1]', None),
+    ('shared = ["*", "!./key"]', None),
     ('shared = ["a"', None),
 ]
 ADDRESSES = [

@@ -23,7 +23,7 @@ pub struct SearchRequest {
     /// For example `metric:accuracy > 0.9 and (user = ada or not tag:old)`. The operators are `=`, `!=`, `<`, `<=`,
     /// `>`, `>=` and `~` (contains). A metric, parameter or tag without an operator must exist. Any other word is
     /// searched in names, commands, notes, errors, tags and ids. Names and values may stand in quotes, with `\` before a quote
-    /// inside. Times may be such as `2026-12-24`, `today` or `"3d ago"`, and durations may have a unit such as `2h`.
+    /// inside. Times may be such as `2026-12-24`, `today` or `"3d ago"`, and durations need a unit such as `2h`.
     /// A value or an operator that does not fit its column is refused.
     pub filter: String,
     /// The zone of the times in `filter`, such as `Europe/Berlin`. Empty: UTC.

@@ -43,7 +43,19 @@ pub fn read(dir: &Path) -> Result<ProjectFile, String> {
     let file: ProjectFile =
         text.and_then(|text| toml::from_str(&text).map_err(|error| explain_toml(&text, &error))).map_err(refuse)?;
     file.project.as_deref().map(api::submit::check_project).transpose().map_err(|error| refuse(error.message))?;
+    if let Some(pattern) = file.shared.iter().find(|pattern| matches_nothing(pattern, path.parent().unwrap_or(&dir))) {
+        let remedy = "list each path by itself, as it is named from this folder, with / between its parts";
+        return Err(format!("{}: {pattern:?} in shared would match nothing; {remedy}", path.display()));
+    }
     Ok(file)
+}
+
+/// A slip in a pattern with `!` would show a private file to all readers.
+fn matches_nothing(pattern: &str, dir: &Path) -> bool {
+    let path = pattern.strip_prefix('!').unwrap_or(pattern);
+    ["./", "../", "~/", "$", " "].iter().any(|start| path.starts_with(start))
+        || ["\\", ", ", "//"].iter().any(|slip| path.contains(slip))
+        || (dir.components().count() > 2 && Path::new(path).starts_with(dir))
 }
 
 /// The line and the cause of an error in the TOML `text`.
@@ -58,6 +70,16 @@ pub fn explain_toml(text: &str, error: &toml::de::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_shared_pattern_that_would_match_nothing_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let absolute = format!("!{}/key", dir.path().canonicalize().unwrap().display());
+        for pattern in ["!./data/key", "!data\\key", "!a, key", "! key", &absolute, "!data/key"] {
+            std::fs::write(dir.path().join(super::NAME), format!("shared = ['*', '{pattern}']")).unwrap();
+            assert_eq!(super::read(dir.path()).is_ok(), pattern == "!data/key", "{pattern}");
+        }
+    }
+
     #[test]
     fn a_mistake_names_its_line_and_a_character_that_only_looks_right() {
         let dir = tempfile::tempdir().unwrap();

@@ -96,9 +96,9 @@ def _as_meant(line: str, place: str, directory: str) -> str:
         why = "it is unclear whether # begins a comment; write a space after it, or \\# in a name"
     elif re.search(r'\\[\w.*]|^".*"\s*$', pattern):
         why = "this pattern would match nothing; write / between directories, and no quotes"
-    elif re.match(r"!?(\.\.|~)/", pattern) or _is_absolute_in(pattern.lstrip("!"), directory):
+    elif re.match(r"!?(\.\.|~|\$HOME)/", pattern) or _is_absolute_in(pattern.lstrip("!"), directory):
         why = "this pattern would match nothing; name only paths below this file, and begin them there"
-    elif re.search(r"^!?[ \t]+\S|//|, |/# ", pattern):
+    elif re.search(r"^!?[ \t]+\S|//|, |/# | \*\.|;\*", pattern):
         why = "this pattern would match nothing; write one on each line, unindented, with a space before a comment"
     else:
         return re.sub(r"^(!?)\./", r"\1/", pattern)

@@ -51,10 +51,10 @@ fn as_meant(line: &str, directory: &Path) -> Result<String, &'static str> {
     let (sign, path) = pattern.split_at(pattern.starts_with('!').into());
     if is_of_windows(pattern) {
         Err("this pattern would match nothing; write / between directories, and no quotes")
-    } else if path.starts_with("../") || path.starts_with("~/") || is_absolute_in(path, directory) {
+    } else if ["../", "~/", "$HOME/"].iter().any(|start| path.starts_with(start)) || is_absolute_in(path, directory) {
         Err("this pattern would match nothing; name only paths below this file, and begin them there")
     } else if !path.trim().is_empty()
-        && (path.starts_with([' ', '\t']) || ["//", ", ", "/# "].iter().any(|slip| path.contains(slip)))
+        && (path.starts_with([' ', '\t']) || ["//", ", ", "/# ", " *.", ";*"].iter().any(|slip| path.contains(slip)))
     {
         Err("this pattern would match nothing; write one on each line, unindented, with a space before a comment")
     } else {

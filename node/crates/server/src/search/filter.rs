@@ -164,12 +164,18 @@ impl FilterParser<'_> {
     fn all(&mut self, depth: usize) -> Result<SearchFilter, ErrorBody> {
         let mut filters = vec![self.term(depth)?];
         while !matches!(self.tokens.peek(), None | Some(Token::Symbol("or" | ")"))) {
-            let is_joined = self.accept("and") || matches!(filters.last(), Some(SearchFilter::Word(_)));
+            let is_joined = self.accept("and");
+            // `state is failed` would search for three words.
+            let follows_word =
+                matches!(filters.last(), Some(SearchFilter::Word(word)) if self.keys.column(word).is_err());
             let next = self.term(depth)?;
-            // `duration < 5 min` would search for "min" among the jobs below 5 ms.
-            if !is_joined && let SearchFilter::Word(word) = &next {
+            // `name = my run` would search for "run" among the jobs with the name "my".
+            if !is_joined
+                && !follows_word
+                && let SearchFilter::Word(word) = &next
+            {
                 return Err(invalid(&format!(
-                    "{word:?} follows a condition; put a value with spaces in quotes, or write \"and\" before a word"
+                    "{word:?} follows a condition or a column; compare with =, <, > or ~, put a value with spaces in quotes, or write \"and\" before a word"
                 )));
             }
             filters.push(next);
@@ -227,7 +233,9 @@ impl FilterParser<'_> {
             SearchColumn::Duration => {
                 let with_unit = api::text::duration::parse(&text, api::text::duration::CapitalM::Unclear);
                 let with_unit = with_unit.ok().map(|duration| duration.as_millis() as f64);
-                Some(number.or(with_unit).ok_or_else(|| wrong("a duration such as 90s or 2h"))?)
+                // A bare number could mean seconds, as in options, or the milliseconds of the column.
+                let milliseconds = if number.is_some() { number.filter(|&number| number == 0.0) } else { with_unit };
+                Some(milliseconds.ok_or_else(|| wrong("a duration with its unit, such as 90s or 2h"))?)
             }
             // `0,5` and `50%` would be compared as texts.
             _ if word.contains(':') && number.is_none() && !is_quoted && operator != "~" && is_like_number(&text) => {
