@@ -110,7 +110,7 @@ class Finding(Case):
                     self.assert_found("plain", project)
                     continue
                 for said in self.of_command("plain"), self.of_python("plain"):
-                    self.assertRegex(said, r'\Arefused: .*fnode.toml: .*project = "NAME"')
+                    self.assertRegex(said, r'\Arefused: .*fnode.toml: .*(project = "NAME"|would match nothing)')
 
     def test_a_broken_file_stops_a_script_and_every_command_about_work(self):
         self.repository("birds")

@@ -96,7 +96,16 @@ class WithNode(Helpers, cases.OneNode):
         for content, cause in ((b"a\nschl\xfcssel\n", "line 2 is not UTF-8"), (b"a\nk\0e\0y\0\n\0", "mixes encodings")):
             self.save("p/sub/.fnodeignore", content)
             self.assertRegex(self.refused("submit", "p", "--", "true"), "sub/.fnodeignore: .*" + cause)
-        typed = "~/data", "$HOME/data", "*.pt *.ckpt", "  data/", "data/# big", "data, *.pt", "sub//data", os.path.realpath("p/sub/data")
+        typed = (
+            "~/data",
+            "$HOME/data",
+            "*.pt *.ckpt",
+            "  data/",
+            "data/# big",
+            "data, *.pt",
+            "sub//data",
+            os.path.realpath("p/sub/data"),
+        )
         for slip in ("data\\key", ".\\key", "data\\*", '"key" ', *typed):
             self.write("p/sub/.fnodeignore", slip)
             self.assertIn("line 1: this pattern would match nothing", self.refused("submit", "p", "--", "true"))
