@@ -10,9 +10,9 @@ use serde_json::json;
 use api::Invitation;
 use cli::args::{InitNodeArgs, NewTicketArgs};
 use cli::cluster::join::read_ticket;
-use cli::error::CliError;
 use cli::exit::Exit;
 use cli::output::Printer;
+use client::error::CliError;
 use daemon::{AdvertisedAddr, Cluster, Home, P2P_PORT};
 
 /// The start of the year 9999.

@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use program::Fnode;
 
 fn main() -> ExitCode {
+    client::report::set_reporter(&cli::output::reporter::StandardError);
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     match args.next() {

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use cli::args::{InitNodeArgs, NewTicketArgs, RestoreArgs, StartArgs};
-use cli::error::CliError;
 use cli::exit::Exit;
 use cli::output::Printer;
 use cli::settings::Setting;
 use cli::{NextSettings, NodeProgram};
+use client::error::CliError;
 
 use crate::settings::Settings;
 use crate::{first_node, restore, start, temporary};

@@ -14,13 +14,14 @@ use serde_json::{Value, json};
 
 use cli::args::RestoreArgs;
 use cli::cluster::backup::{contents, listed, place};
-use cli::error::CliError;
 use cli::exit::Exit;
-use cli::output::place::{Aside, check_free};
-use cli::output::time::counted;
+use cli::interruptible;
 use cli::output::{Printer, say, table};
 use cli::settings::{Setting, SettingOrigin};
-use cli::{bar, interruptible};
+use client::error::CliError;
+use client::fetch::place::{Aside, check_free};
+use client::report::bar;
+use client::report::counted;
 
 /// The result of `fnode restore`.
 struct RestoreOutput {

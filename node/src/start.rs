@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use crate::settings::Settings;
 use api::node::{NodeInfo, SettingInfo};
 use cli::args::StartArgs;
-use cli::client::Client;
 use cli::cluster::join::read_ticket;
-use cli::error::{CliError, plain};
 use cli::exit::Exit;
 use cli::output::{Printer, fields, say};
+use client::Client;
+use client::error::{CliError, plain};
 use daemon::{Config, Home, Running};
 use server::{Api, ApiListener, Facts, Features, Sharing, WebFiles};
 

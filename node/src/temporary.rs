@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use cli::args::StartArgs;
 use cli::args::temporary::TemporaryArgs;
 use cli::cluster::temporary::PREFIX;
-use cli::error::{CliError, plain};
 use cli::exit::Exit;
 use cli::output::{Printer, say};
 use cli::settings::{Setting, SettingOrigin, Variables};
+use client::error::{CliError, plain};
 use daemon::Home;
 use daemon::temporary::TemporaryConfig;
 

@@ -1,4 +1,4 @@
-"""Finds the project, as ``node/crates/cli/src/project.rs`` does for the commands.
+"""Finds the project, as ``node/crates/client/src/project.rs`` does for the commands.
 
 ``node/tests/people/test_finding.py`` compares the answers of both.
 """

@@ -1,7 +1,7 @@
 """A job outlives its daemon, so a request in a job waits for the next daemon and is sent again.
 
 A request that may have arrived before is marked, and the daemon makes sure that nothing is done twice. The command line
-has the same rules in `node/crates/cli/src/client/restarts.rs`.
+has the same rules in `node/crates/client/src/connection/restarts.rs`.
 """
 
 from __future__ import annotations

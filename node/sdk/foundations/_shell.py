@@ -1,6 +1,6 @@
 """Sends the variables of this process to a node, which keeps them privately for the user's jobs.
 
-The node decides which of them describe the machine. ``node/crates/cli/src/submit/variables.rs`` does the same for the
+The node decides which of them describe the machine. ``node/crates/client/src/submit/variables.rs`` does the same for the
 command line.
 """
 

@@ -28,9 +28,9 @@ use server::{LabConfig, SHARED_SOCKET, Sharing, default_gateway};
 
 use api::options::values;
 use cli::args::{StartArgs, address};
-use cli::error::CliError;
 use cli::output::time::exact;
 use cli::settings::{Setting, Variables};
+use client::error::CliError;
 use local::accounts::{Users, name_of};
 use parsers::{check_name, yes_or_no};
 use sources::SettingSources;

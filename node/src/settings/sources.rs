@@ -11,9 +11,9 @@ use toml::{Spanned, Value};
 
 use super::{Variables, parsers};
 use cli::args::StartArgs;
-use cli::error::CliError;
 use cli::output::say;
-use cli::text_file;
+use client::error::CliError;
+use client::text_file;
 
 type ParsedSetting<T> = Result<T, String>;
 

@@ -9,9 +9,9 @@ use exec::runner::{FIRST_DIRECTORY, can_hide_files, wants_isolation};
 use super::Settings;
 use cli::args::StartArgs;
 use cli::data_directory::claim;
-use cli::error::CliError;
 use cli::output::say;
 use cli::settings::{Setting, SettingOrigin, Variables, home};
+use client::error::CliError;
 
 impl Settings {
     /// Reads the settings for a start, and makes this machine the owner of the data directory.

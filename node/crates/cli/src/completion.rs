@@ -9,11 +9,11 @@ use api::node::Nodes;
 use clap::{Arg, Command};
 use clap_complete::Shell;
 
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::screen::short_ids;
 use crate::output::write_out;
+use client::Client;
+use client::error::CliError;
 
 /// A key must not block the shell for longer.
 const WAIT_MAX: Duration = Duration::from_secs(2);

@@ -7,12 +7,13 @@ use comfy_table::Cell;
 use proto::ByteSize;
 
 use super::args::{EnvCommand, EnvGcArgs};
-use super::client::{Client, segment};
 use super::cluster::confirmed;
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, table};
-use crate::output::time::{ago, counted, now_unix_ms};
+use crate::output::time::{ago, now_unix_ms};
+use client::error::CliError;
+use client::report::counted;
+use client::{Client, segment};
 
 /// Number of names in a row of the list.
 const NODES_SHOWN: usize = 4;

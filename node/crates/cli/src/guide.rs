@@ -1,8 +1,8 @@
 //! `fnode guide`: prints the page of the manual for scripts and coding agents.
 
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::Printer;
+use client::error::CliError;
 
 const PAGE: &str = include_str!("../../../../docs/guides/agents.md");
 

@@ -1,19 +1,21 @@
-//! `fnode image …`, and the wait for the image of a submission.
+//! `fnode image …`.
 
 use std::path::Path;
 
-use crate::project;
 use api::image::{AddImageRequest, AddImageResponse, ImageInfo, Images};
+use client::project;
 use comfy_table::Cell;
 use proto::{ByteSize, ContentId};
 
 use super::args::ImageCommand;
-use super::client::{Client, segment};
-use super::error::{CliError, plain};
 use super::exit::Exit;
-use super::output::{Printer, fields, print_done, say, table};
-use crate::output::time::{ago, counted, now_unix_ms};
-use crate::submit::bundle;
+use super::output::{Printer, fields, print_done, table};
+use crate::output::time::{ago, now_unix_ms};
+use client::error::{CliError, plain};
+use client::report::counted;
+use client::submit::bundle;
+use client::submit::image::add;
+use client::{Client, segment};
 
 pub(super) async fn image(mut client: Client, command: ImageCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
@@ -34,42 +36,6 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
     }
 }
 
-/// Lets the node store the image of a job. For a large one, that takes longer than a submission may take.
-pub(crate) async fn make_ready(client: &mut Client, name: &str, project: &str, is_quiet: bool) -> Result<(), CliError> {
-    let request =
-        AddImageRequest { name: name.to_owned(), project: project.to_owned(), for_job: true, ..Default::default() };
-    match add(client, request, is_quiet).await?.image {
-        _ if is_quiet => {}
-        None => say(&format!(
-            "fnode: the cluster does not store {name}; the node of the job uses its own copy, or pulls it"
-        )),
-        Some(image) if image.project != project => {
-            say(&format!("fnode: the job gets the image {} of project {}", image.name, image.project));
-        }
-        Some(_) => {}
-    }
-    Ok(())
-}
-
-async fn add(client: &mut Client, mut request: AddImageRequest, is_quiet: bool) -> Result<AddImageResponse, CliError> {
-    let mut bar = None;
-    loop {
-        let response: AddImageResponse = client.post("/images", &request).await?;
-        if response.done {
-            bar.iter().for_each(indicatif::ProgressBar::finish_and_clear);
-            return Ok(response);
-        }
-        let bar = bar.get_or_insert_with(|| bundle::bar("storing the image", is_quiet));
-        bar.set_position(response.bytes_done);
-        // Only the second copy is missing, so the image need not be read again.
-        if let Some(image) = response.image {
-            bar.set_length(image.bytes);
-            (request.name, request.archive) = (format!("{}@{}", image.name, image.id), String::new());
-            request.project = image.project;
-        }
-    }
-}
-
 /// Sends a file as a blob, and returns its id.
 async fn send(client: &mut Client, path: &Path, is_quiet: bool) -> Result<String, CliError> {
     let hash = || {
@@ -81,7 +47,7 @@ async fn send(client: &mut Client, path: &Path, is_quiet: bool) -> Result<String
         CliError::usage(format!("cannot read {}: {}", path.display(), plain(&error)), "give a file from docker save")
     };
     let (id, size) = hash().map_err(unreadable)?;
-    let bar = bundle::bar("sending", is_quiet);
+    let bar = client::report::bar("sending", is_quiet);
     bar.set_length(size);
     bundle::put(client, &id, path, size, &bar).await?;
     bar.finish_and_clear();

@@ -7,11 +7,9 @@
 
 pub mod args;
 mod cache;
-pub mod client;
 pub mod cluster;
 mod completion;
 pub mod data_directory;
-pub mod default_project;
 pub mod doctor;
 mod environment;
 pub mod error;
@@ -28,8 +26,6 @@ mod page;
 mod pipeline;
 mod pool;
 mod program;
-pub mod project;
-mod repository;
 pub mod run;
 pub mod schedule;
 mod sdk;
@@ -38,8 +34,6 @@ mod session;
 pub mod settings;
 pub mod submit;
 mod sweep;
-pub mod text_file;
-mod user_settings;
 pub mod values;
 pub mod versions;
 mod webhook;
@@ -54,11 +48,12 @@ use clap::Parser as _;
 
 pub use jobs::follow::interruptible;
 pub use program::{NextSettings, NodeProgram};
-pub use submit::bundle::bar;
 
 use args::{Cli, Command, ConfigCommand, NodeCommand, SdkCommand};
-use client::{Client, SharedSocket, When};
-use error::{CliError, explain, explain_usage, plain};
+use client::connection::{SharedSocket, When};
+use client::error::{CliError, plain};
+use client::{Client, project};
+use error::{explain, explain_usage};
 use exit::Exit;
 use output::{Printer, say, write_out};
 use settings::{SOCKET_VARIABLE, Setting, SettingOrigin, Variables, home};
@@ -167,14 +162,7 @@ pub fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
         (_, None) => None,
     };
     let client = Client::new(&home.value).with_shared(shared).with_job(variables);
-    client.with_token(variables("FNODE_TOKEN")).with_names(false)
-}
-
-/// The user for jobs and notes from the environment. Inside a job, this is the user of the job. Empty: the calling
-/// user.
-fn named_user() -> String {
-    let named = |name| std::env::var(name).ok().filter(|user| !user.is_empty());
-    named("FNODE_USER").or_else(|| named("FOUNDATIONS_USER")).unwrap_or_default()
+    client.with_token(variables("FNODE_TOKEN")).with_completion(versions::pinning::pinned).with_names(false)
 }
 
 /// Executes the commands that need the daemon.

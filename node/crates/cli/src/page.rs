@@ -9,13 +9,13 @@ use api::node::NodeInfo;
 use api::page::{LinkRequest, PageLink};
 
 use super::args::PageArgs;
-use super::client::{Client, query, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, say};
-use crate::jobs::find_job::find_job;
 use crate::output::screen::short_ids;
 use crate::output::time::date;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::{Client, query, segment};
 
 pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
     if args.end.is_some() || args.end_all {
@@ -48,7 +48,7 @@ pub(crate) async fn open_screen(
     screen: &str,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    let user = args.invite.clone().unwrap_or_else(super::named_user);
+    let user = args.invite.clone().unwrap_or_else(client::named_user);
     let request = LinkRequest { user, invite: args.invite.as_ref().map(|_| args.may), token: args.token };
     let mut link: PageLink = client.post("/page/links", &request).await?;
     if !screen.is_empty() {

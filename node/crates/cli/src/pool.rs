@@ -9,11 +9,11 @@ use hyper::Method;
 use proto::ByteSize;
 
 use super::args::{PoolAddArgs, PoolCommand};
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::time::{ago, exact, now_unix_ms};
 use super::output::{Printer, fields, print_done, say, table};
+use client::error::CliError;
+use client::{Client, segment};
 
 const POD_MAX: u64 = 24 << 10;
 
@@ -46,7 +46,7 @@ pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Print
 
 fn read_pod(path: &Path) -> Result<serde_json::Value, CliError> {
     let remedy = "give --pod a YAML file with a part of a Pod";
-    let text = super::text_file::read(path, POD_MAX, remedy)?;
+    let text = client::text_file::read(path, POD_MAX, remedy)?;
     yaml::parse_to_json(text.as_bytes(), &path.display().to_string()).map_err(|error| CliError::usage(error.0, remedy))
 }
 

@@ -6,10 +6,10 @@ use api::node::SettingInfo;
 use local::EmbeddedFiles;
 
 use crate::args::{InitNodeArgs, NewTicketArgs, RestoreArgs, StartArgs};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::Printer;
 use crate::settings::Setting;
+use client::error::CliError;
 
 /// The commands that run code of the daemon in their own process, and the embedded files.
 pub trait NodeProgram {

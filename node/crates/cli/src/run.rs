@@ -13,17 +13,21 @@ use proto::Manifest;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{RunArgs, separate_command};
-use crate::client::Client;
-use crate::error::{CliError, message, plain};
+use crate::error::message;
 use crate::exit::Exit;
 use crate::jobs::fetching::explain_waits;
 use crate::jobs::follow::{self, Followed, LogStart};
-use crate::jobs::get::{Got, bring_back};
-use crate::jobs::merge::Merge;
-use crate::output::{Printer, clean, say};
-use crate::submit::active_environment::explain_missing;
-use crate::submit::prepare::WorkKind;
-use crate::submit::{self, path_hints, sbatch};
+use crate::output::{Printer, say};
+use crate::submit;
+use crate::submit::sbatch;
+use client::Client;
+use client::error::{CliError, plain};
+use client::fetch::merge::Merge;
+use client::fetch::{Got, bring_back};
+use client::report::clean;
+use client::submit::active_environment::explain_missing;
+use client::submit::path_hints;
+use client::submit::prepare::WorkKind;
 
 /// The codes of a program that SIGPIPE or SIGTERM has ended.
 const CLOSED_PIPE: u8 = 141;
@@ -64,7 +68,7 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
         .and_then(path_hints::current_below)
         .filter(|_| !args.options.has("chdir") && args.sbatch.is_empty())
     {
-        args.options = args.options.then(&crate::options::of_values([("chdir", below.as_str())])?);
+        args.options = args.options.then(&client::options::of_values([("chdir", below.as_str())])?);
     }
     args.is_run = true;
     // No trace shows what a user types.
@@ -75,10 +79,11 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
     }
     sbatch::expand(&mut args)?;
     if session.is_some() {
-        args.options = crate::options::of_values([("on-lost", "fail")])?.then(&args.options);
+        args.options = client::options::of_values([("on-lost", "fail")])?.then(&args.options);
     }
     let mut request = submit::request(&args)?;
-    let sent = submit::prepare_job(&mut client, &mut request, args.files(), WorkKind::Job, output.is_json()).await?;
+    let sent =
+        client::submit::prepare_job(&mut client, &mut request, args.files(), WorkKind::Job, output.is_json()).await?;
     let sent = sent.map(|sent| sent.files);
     let dir = args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned());
     session.map(|_| streams::make_session(&mut request, output.is_json())).transpose()?;
@@ -86,7 +91,7 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
     let handle = |kind| signal(kind).map_err(|error| CliError::Start(plain(&error)));
     let interrupts = handle(SignalKind::interrupt())?;
     let mut terminations = handle(SignalKind::terminate())?;
-    let answer = submit::post(&mut client, "/jobs", &request, &request.id).await?;
+    let answer = client::submit::post(&mut client, "/jobs", &request, &request.id).await?;
     let id = &answer.id;
     if !args.quiet {
         let name = if request.name.is_empty() { id } else { &request.name };

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use serde::Serialize;
 
 use super::args::SdkInstallArgs;
-use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::output::{Printer, say};
+use client::error::{CliError, plain};
 use local::{EmbeddedFiles, sdk};
 
 /// Prints the directories for packages and commands of an interpreter: those of its virtual environment, or those of
@@ -62,7 +62,7 @@ pub(crate) fn install(package: &EmbeddedFiles, args: &SdkInstallArgs, output: Pr
     let installed = InstalledSdk { directory, files: written.len(), commands };
     output.finish(&installed, |installed| {
         let directory = installed.directory.display();
-        let files = crate::output::time::counted(installed.files, "file");
+        let files = client::report::counted(installed.files, "file");
         let commands: Vec<String> = installed.commands.iter().map(|path| path.display().to_string()).collect();
         let commands = if commands.is_empty() { String::new() } else { format!("; commands: {}", commands.join(", ")) };
         format!(

@@ -3,8 +3,10 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+pub use client::connection::Variables;
+
 use crate::data_directory::default_in;
-use crate::error::CliError;
+use client::error::CliError;
 
 /// Path of the socket of a node that serves several users of this machine. The daemon opens this socket, and commands
 /// connect to it first.
@@ -25,9 +27,6 @@ pub struct Setting<T> {
     pub value: T,
     pub origin: SettingOrigin,
 }
-
-/// The environment variables of the process. Tests use their own.
-pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,10 +6,10 @@ use comfy_table::Cell;
 use hyper::Method;
 
 use super::args::WebhookCommand;
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, table};
+use client::error::CliError;
+use client::{Client, segment};
 
 pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output: Printer) -> Result<Exit, CliError> {
     let path = |name: &str| format!("/webhooks/{}", segment(name));

@@ -11,13 +11,13 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::args::{Cli, ListFilter, LogsArgs, WaitArgs};
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
-use super::jobs::find_job::{find_work, own_user};
 use super::jobs::follow;
 use super::output::{Printer, say, screen};
-use super::project;
+use client::error::CliError;
+use client::find_job::{find_work, own_user};
+use client::project;
+use client::{Client, segment};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -153,6 +153,6 @@ impl ListFilter {
         }
         let Self { project, user, .. } = self.completed(client).await?;
         let own = [("project", project.unwrap_or_default()), ("user", user.unwrap_or_default())];
-        Ok(super::client::query(&[&own, more].concat()))
+        Ok(client::query(&[&own, more].concat()))
     }
 }

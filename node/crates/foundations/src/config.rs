@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::console::Console;
 use crate::error::AtlasError;
-use cli::default_project::foundations_home;
+use client::default_project::foundations_home;
 use yaml::text::shown;
 use yaml::{ConfigError, Map, Value, read_map};
 

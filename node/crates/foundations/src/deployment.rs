@@ -8,8 +8,8 @@ use crate::error::AtlasError;
 use api::node::{AcceptingState, NodeStatus, Nodes};
 use api::options::Options;
 use api::submit::SubmitRequest;
-use cli::client::Client;
 use cli::hosts::HOST_LABEL;
+use client::Client;
 use yaml::{Map, read_map};
 
 /// The options with which a caller describes the machines for a job.

@@ -1,8 +1,9 @@
 //! The errors of `foundations` and `atlas-server`. Messages that Foundations also had go to standard output, where
 //! the tools of its users expect them. All others are one line on standard error, as in `fnode`.
 
-use cli::error::{self, CliError};
+use cli::error;
 use cli::exit::Exit;
+use client::error::CliError;
 use yaml::ConfigError;
 
 /// The message of Foundations if the server does not respond.

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::job_values::{JobValues, ram_bytes};
 use api::submit::GPUS_MAX;
 use api::text::near::nearest;
-use cli::default_project::checked_name;
+use client::default_project::checked_name;
 use yaml::text::{plain, shown};
 use yaml::{ConfigError, Map, Plain, Rules, Value, YamlEntry};
 

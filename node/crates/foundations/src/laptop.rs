@@ -17,10 +17,12 @@ use serde_json::{Value, json};
 use crate::{AtlasError, Console, PARAMS_FILE, Submission, add_root_to_python_path};
 use api::submit::SubmitRequest;
 use cli::args::{Cli, Command, RunArgs, SubmitArgs, separate_command};
-use cli::error::{CliError, explain_usage};
+use cli::error::explain_usage;
 use cli::exit::Exit;
 use cli::output::say;
-use cli::submit::{environment, request, slips};
+use cli::submit::request;
+use client::error::CliError;
+use client::submit::{environment, slips};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -105,7 +107,7 @@ fn job_of_run(args: RunArgs) -> Result<SubmitArgs, CliError> {
         return Err(CliError::usage("-t needs a node on this machine", remedy));
     } else if args.interactive {
         job.no_cache = true;
-        job.options = cli::options::of_values([("on-lost", "fail")])?.then(&job.options);
+        job.options = client::options::of_values([("on-lost", "fail")])?.then(&job.options);
     }
     Ok(job)
 }

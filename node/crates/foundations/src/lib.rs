@@ -37,11 +37,12 @@ pub use sdk_request::sdk_request;
 pub(crate) use submission::{Submission, add_root_to_python_path};
 
 use args::{AtlasCommand, AtlasServerCli, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
-use cli::client::Client;
-use cli::error::{CliError, explain_usage_of};
+use cli::error::explain_usage_of;
 use cli::exit::Exit;
 use cli::output::{say, write_out};
 use cli::{NodeProgram, small_runtime};
+use client::Client;
+use client::error::CliError;
 use config::ConfigDirs;
 use error::explain;
 

@@ -8,11 +8,12 @@ use crate::error::AtlasError;
 use api::Done;
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
-use cli::client::{Client, segment};
-use cli::error::{CliError, message};
+use cli::error::message;
 use cli::exit::Exit;
 use cli::jobs::follow;
 use cli::output::{Printer, say};
+use client::error::CliError;
+use client::{Client, segment};
 
 /// Maximum time to wait until a job has stopped. A job has some seconds before it is killed, and its end must be
 /// written to the log.

@@ -13,13 +13,13 @@ use api::blob::Outputs;
 use api::error::ErrorCode;
 use api::job::JobStatus;
 use cli::args::LogsArgs;
-use cli::client::Client;
-use cli::error::CliError;
 use cli::exit::Exit;
 use cli::jobs::follow;
-use cli::jobs::get::{WantedFiles, copy, outputs};
-use cli::output::time::counted;
 use cli::output::{Printer, say};
+use client::Client;
+use client::error::CliError;
+use client::fetch::{WantedFiles, copy, outputs};
+use client::report::counted;
 use yaml::read_map;
 
 /// Maximum time to wait for a job that has not ended. A script that was killed or that runs in the background of a

@@ -7,8 +7,8 @@ use std::path::Path;
 use crate::error::AtlasError;
 use crate::queue::print;
 use api::submit::check_project;
-use cli::error::CliError;
 use cli::exit::Exit;
+use client::error::CliError;
 
 /// Files of a new project. `{project}` is replaced by its name.
 const FILES: [(&str, &str); 3] = [

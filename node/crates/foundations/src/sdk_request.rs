@@ -25,11 +25,11 @@ use crate::error::{AtlasError, explain};
 use crate::params::line_text;
 use crate::server;
 use crate::submission::{Submission, SubmittedJob, read_config};
-use cli::error::CliError;
 use cli::exit::Exit;
 use cli::output::{say, write_out};
 use cli::small_runtime;
 use cli::versions::pinning;
+use client::error::CliError;
 use yaml::read_map;
 
 /// Answers a request of the Python package. `args` are the name of the request and a path.

@@ -18,15 +18,15 @@ use api::job::JobDetails;
 use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, name_from};
 use api::service::{ServiceDetails, ServiceStatus, StartServiceRequest, UpdateServiceRequest};
 use cli::args::RevisionOptions;
-use cli::client::{Client, segment};
-use cli::error::CliError;
 use cli::exit::Exit;
-use cli::jobs::find_job::find_job;
-use cli::project;
 use cli::schedule;
 use cli::service::describe::curl_line;
 use cli::service::wait::{Waited, wait_for_revision};
 use cli::service::{self, requests};
+use client::error::CliError;
+use client::find_job::find_job;
+use client::project;
+use client::{Client, segment};
 use yaml::ConfigError;
 
 pub(crate) async fn serve(mut client: Client, command: ServeCommand, console: Console) -> Result<Exit, AtlasError> {
@@ -111,7 +111,7 @@ async fn start_directory(
     requests::check_package(directory)?;
     ConfigDirs::of_process().environment(&model.env)?;
     let (name, exists) = service_name(client, &model.project_name, &model.model_name).await?;
-    let replica = cli::options::of_values([("environment", "lenient")])?;
+    let replica = client::options::of_values([("environment", "lenient")])?;
     let options = RevisionOptions { dir: Some(directory.to_owned()), replica, ..RevisionOptions::default() };
     let revision = requests::first(client, &options, &model.project_name, false).await?;
     if !exists {

@@ -7,13 +7,13 @@ use crate::queue::print;
 use api::node::NodeInfo;
 use cli::NodeProgram;
 use cli::args::StartArgs;
-use cli::client::Client;
-use cli::error::CliError;
 use cli::exit::Exit;
-use cli::output::time::counted;
 use cli::output::{Printer, say};
 use cli::settings::{Setting, SettingOrigin};
 use cli::{cluster, small_runtime, values};
+use client::Client;
+use client::error::CliError;
+use client::report::counted;
 use local::home::Home;
 
 type HomeDir = Setting<std::path::PathBuf>;

@@ -17,12 +17,12 @@ use crate::params::{self, AtlasParams};
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
 use cli::args::SubmitArgs;
-use cli::client::Client;
-use cli::error::{CliError, plain};
-use cli::options::{of_values, of_words};
-use cli::project;
-use cli::submit::prepare::WorkKind;
 use cli::submit::{self, Submitted};
+use client::Client;
+use client::error::{CliError, plain};
+use client::options::{of_values, of_words};
+use client::project;
+use client::submit::prepare::WorkKind;
 use yaml::ConfigError;
 
 const STARTED: &str = "Job submission started. Ctrl-C to cancel.";
@@ -162,7 +162,7 @@ impl Submission {
         request.place(client, task.chosen(config.as_deref()), console).await?;
         let args = arguments(&request)?;
         let mut prepared = submit::request(&args)?;
-        let sent = submit::prepare_job(client, &mut prepared, args.files(), WorkKind::Sweep, false).await?;
+        let sent = client::submit::prepare_job(client, &mut prepared, args.files(), WorkKind::Sweep, false).await?;
         add_root_to_python_path(&mut prepared);
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
@@ -435,9 +435,9 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
         client.home().display()
     ));
     let mut job = submit::request(&args)?;
-    let sent = submit::prepare_job(client, &mut job, args.files(), WorkKind::Job, false).await?;
+    let sent = client::submit::prepare_job(client, &mut job, args.files(), WorkKind::Job, false).await?;
     add_root_to_python_path(&mut job);
-    let submitted = submit::submitted(submit::post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref());
+    let submitted = submit::submitted(client::submit::post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref());
     if !submitted.answer.warning.is_empty() {
         console.warning(&submitted.answer.warning);
     }

@@ -12,12 +12,12 @@ use crate::error::AtlasError;
 use crate::submission::{AtlasTask, CommandLine, Submission};
 use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
-use cli::client::Client;
-use cli::error::{CliError, plain};
 use cli::exit::Exit;
 use cli::jobs::follow;
 use cli::jobs::follow::LogStart;
 use cli::output::{Printer, say, write_out};
+use client::Client;
+use client::error::{CliError, plain};
 use local::home::Home;
 
 pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console: Console) -> Result<Exit, AtlasError> {

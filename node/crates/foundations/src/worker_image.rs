@@ -1,8 +1,8 @@
 //! Decides whether a job runs in the image that `worker.image` in `job.config.yaml` names.
 
 use api::image::{Images, parse_name};
-use cli::client::Client;
-use cli::error::CliError;
+use client::Client;
+use client::error::CliError;
 
 use crate::console::Console;
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::thread::JoinHandle;
 
-use cli::error::plain;
 use cli::output::{say, write_out};
+use client::error::plain;
 
 use crate::{VariableMap, text};
 

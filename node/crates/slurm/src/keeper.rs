@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use cli::error::plain;
 use cli::output::say;
+use client::error::plain;
 use exec::process::raw_pid;
 use exec::session::SessionFrame;
 use futures::future::{join_all, try_join_all};
@@ -260,7 +260,7 @@ fn start_script(words: &[String], all: &VariableMap, copiers: &mut Vec<JoinHandl
         path = link::directory(all).join("script");
         std::fs::write(&path, &script).map_err(|error| format!("cannot copy {name}: {}", plain(&error)))?;
     }
-    let mut interpreter = cli::submit::sbatch::interpreter(&script)?;
+    let mut interpreter = client::submit::sbatch::interpreter(&script)?;
     // On most clusters, `sh` is bash. Only that can activate environments here.
     if ["activate", "source "].iter().any(|word| script.contains(word)) && Path::new("/bin/bash").exists() {
         interpreter.iter_mut().filter(|word| Path::new(word).ends_with("sh")).for_each(|word| *word = "/bin/bash");

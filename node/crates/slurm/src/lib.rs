@@ -18,7 +18,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitCode, ExitStatus};
 
 use cli::output::say;
-use cli::submit::sbatch::translation::{DIRECTORY_VARIABLE, IMAGE_VARIABLE, SIGNAL_VARIABLE};
+use client::submit::sbatch::translation::{DIRECTORY_VARIABLE, IMAGE_VARIABLE, SIGNAL_VARIABLE};
 
 /// Commands of Slurm that a job cannot use, and what replaces them. A real Slurm on the node must not get our job's id.
 const MISSING: [(&str, &str); 6] = [

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use api::error::ErrorCode;
 use api::job::session::{PROTOCOL, SessionRequest};
-use cli::client::{Client, segment};
-use cli::error::plain;
+use client::error::plain;
+use client::{Client, segment};
 use exec::session::{CHUNK_MAX, SessionFrame};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};

@@ -1,7 +1,7 @@
 //! Decides on which nodes and GPUs the tasks of a step run. Steps that run at the same time share the job's CPUs and
 //! GPUs, so a step may have to wait.
 
-use cli::submit::sbatch::values::spread;
+use client::submit::sbatch::values::spread;
 use serde::{Deserialize, Serialize};
 
 /// What the job has.

@@ -1,9 +1,9 @@
 //! The `scontrol` of a batch script: the few commands that scripts and libraries call.
 
 use api::job::JobDetails;
-use cli::client::segment;
 use cli::output::{say, write_out};
-use cli::submit::sbatch::values;
+use client::segment;
+use client::submit::sbatch::values;
 
 use crate::link::{self, KeeperRequest};
 use crate::{own_variables, text};
@@ -45,7 +45,7 @@ pub(crate) async fn run(words: &[String]) -> Result<u8, String> {
             fields.iter().map(|(field, name)| format!("{field}={}", text(&own, name))).chain([command]).collect()
         }
         ["write", "batch_script", id, to @ ..] if is_own(id) => {
-            let failed = |error| format!("cannot copy the script: {}; check the path", cli::error::plain(&error));
+            let failed = |error| format!("cannot copy the script: {}; check the path", client::error::plain(&error));
             let bytes = std::fs::read(script().await?).map_err(failed)?;
             match to.first().copied().unwrap_or(&format!("slurm-{id}.sh")) {
                 "-" => drop(write_out(&bytes)),

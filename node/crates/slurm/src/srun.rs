@@ -8,10 +8,11 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::time::Duration;
 
 use api::submit::signal_name;
-use cli::error::{CliError, plain};
 use cli::output::{say, write_out};
-use cli::submit::sbatch::options::{self, SBATCH, SRUN, SlurmOptions, take, take_count};
-use cli::submit::sbatch::{translation, values};
+use client::error::{CliError, plain};
+use client::submit::sbatch::options;
+use client::submit::sbatch::options::{SBATCH, SRUN, SlurmOptions, take, take_count};
+use client::submit::sbatch::{translation, values};
 use exec::protocol::ProcessId;
 use exec::session::SessionFrame;
 use futures::future::{join_all, select_all, try_join_all};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use cli::error::plain;
+use client::error::plain;
 use exec::process::signal_group;
 use exec::session::{CHUNK_MAX, SessionFrame};
 use rustix::process::Signal;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use cli::submit::sbatch::values::{repeated, spread};
+use client::submit::sbatch::values::{repeated, spread};
 
 use crate::placement::Part;
 use crate::tasks::{StepOrder, TaskOrder};

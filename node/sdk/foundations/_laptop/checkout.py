@@ -1,4 +1,4 @@
-"""What git knows about a submitted directory, as in ``node/crates/cli/src/submit/checkout.rs``. Without git, it is missing."""
+"""What git knows about a submitted directory, as in ``node/crates/client/src/directory/checkout.rs``. Without git, it is missing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a command by hand gets besides its files. `node/crates/cli/src/submit/desk.rs` does this on a node."""
+"""What a command by hand gets besides its files. `node/crates/client/src/submit/desk.rs` does this on a node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What fetches have put into a directory, as in `node/crates/cli/src/jobs/merge/record.rs`."""
+"""What fetches have put into a directory, as in `node/crates/client/src/fetch/merge/record.rs`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Applies the changes of a job to the directory that was submitted, as `node/crates/cli/src/jobs/merge.rs` does.
+"""Applies the changes of a job to the directory that was submitted, as `node/crates/client/src/fetch/merge.rs` does.
 
 `node/tests/run` runs the same generated cases with both.
 """

@@ -1,4 +1,4 @@
-"""Moves a downloaded file to its place, as `node/crates/cli/src/output/mover.rs` does."""
+"""Moves a downloaded file to its place, as `node/crates/client/src/fetch/mover.rs` does."""
 
 from __future__ import annotations
 

@@ -4,14 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use client::find_job::NEWEST;
 
 use crate::options::arguments;
 use api::options::{Options, entrances};
 
 use crate::values;
-
-/// Stands for a job that is not named. No argument can have this text.
-pub(crate) const NEWEST: &str = "\0";
 
 /// The options of `fnode job edit` that are for jobs that have not ended.
 const OF_SCHEDULING: [&str; 8] =

@@ -43,7 +43,7 @@ pub(crate) use image::ImageCommand;
 pub use job::LogsArgs;
 pub(crate) use job::{
     CompareArgs, DeleteArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs,
-    GraphArgs, JobCommand, ListArgs, MarkArgs, NEWEST, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
+    GraphArgs, JobCommand, ListArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
 };
 pub(crate) use levers::{BookingArgs, BookingCommand, PolicyCommand, RequeueArgs, ResourceArgs, StopWorkArgs};
 pub(crate) use node::{DrainArgs, LabelArgs, NodeCommand, RemoveNodeArgs};

@@ -7,16 +7,17 @@ use comfy_table::Cell;
 use proto::ByteSize;
 
 use super::args::{CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs};
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, print_done, table};
-use crate::output::time::{ago, counted, date, length, now_unix_ms};
+use crate::output::time::{ago, date, length, now_unix_ms};
 use api::Done;
 use api::cache::{
     CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo, CacheKeepRequest, CachePurgeRequest,
     CachePurged, CacheStats,
 };
+use client::error::CliError;
+use client::report::counted;
+use client::{Client, segment};
 use verify::verify;
 
 /// Number of digits of a key in tables. They identify the key.

@@ -14,14 +14,14 @@ use proto::ByteSize;
 use serde::{Deserialize, Serialize};
 
 use crate::args::CacheVerifyArgs;
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::counted;
 use crate::output::{Printer, say, table};
-use crate::submit::bundle::bar;
 use api::cache::{CacheCheckRequest, CacheChecked};
 use api::submit::CACHE_MODE;
+use client::Client;
+use client::error::CliError;
+use client::report::bar;
+use client::report::counted;
 
 /// Variable with the path of a file. The Python package writes a line to this file for each cached call that it
 /// computed again.

@@ -7,11 +7,11 @@ use api::error::ErrorCode;
 use serde::Serialize;
 
 use super::short;
-use crate::client::{Client, segment};
-use crate::error::CliError;
-use crate::jobs::find_job::find_job;
 use crate::output::Printer;
 use crate::output::time::{ago, now_unix_ms};
+use client::error::CliError;
+use client::find_job::find_job;
+use client::{Client, segment};
 
 /// Maximum number of names in a line, of their characters, and of lines in a list. `--json` has everything.
 const NAMES_MAX: usize = 8;

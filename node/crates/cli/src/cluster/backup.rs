@@ -7,12 +7,12 @@ use hyper::Method;
 use proto::ByteSize;
 
 use crate::args::BackupArgs;
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::counted;
 use crate::output::{Printer, say};
-use crate::submit::bundle::bar;
+use client::Client;
+use client::error::CliError;
+use client::report::bar;
+use client::report::counted;
 
 /// Maximum number of lines in a list of lacking files. `--json` has all.
 const LINES_SHOWN: usize = 100;

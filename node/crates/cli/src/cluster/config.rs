@@ -3,11 +3,11 @@
 use comfy_table::Cell;
 
 use crate::args::LimitArgs;
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Printer, print_done, say, table};
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
+use client::Client;
+use client::error::CliError;
 
 /// Prints the settings of the running daemon. `next` are those of a daemon that would be started now without options.
 pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Printer) -> Result<Exit, CliError> {

@@ -4,13 +4,13 @@ use comfy_table::Cell;
 use proto::ByteSize;
 
 use crate::args::GcArgs;
-use crate::client::Client;
 use crate::cluster::confirmed;
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::counted;
 use crate::output::{Printer, table};
 use api::{CollectRequest, Collected};
+use client::Client;
+use client::error::CliError;
+use client::report::counted;
 
 pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Result<Exit, CliError> {
     let mut request = CollectRequest {

@@ -12,9 +12,9 @@ use std::process::Command;
 
 use proto::cluster::ticket::{Ticket, TicketError};
 
-use crate::error::{CliError, plain};
 use crate::output::say;
-use crate::text_file;
+use client::error::{CliError, plain};
+use client::text_file;
 
 /// Maximum size of the text with a ticket, in bytes.
 const TEXT_MAX: u64 = 64 << 10;

@@ -25,12 +25,10 @@ use super::args::{
     DescribeArgs, InviteArgs, LabelArgs, NodeCommand, ProjectCommand, ProjectNoteArgs, SecretCommand, SecretSetArgs,
     StatusArgs,
 };
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::jobs;
 use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
-use crate::output::time::{ago, counted, date, now_unix_ms};
+use crate::output::time::{ago, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{
     AcceptingState, GpuInfo, LabelRequest, NodeInfo, NodeProblem, NodeStatus, Nodes, PresenceState, SettingsInfo,
@@ -38,6 +36,9 @@ use api::node::{
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest};
+use client::error::CliError;
+use client::report::counted;
+use client::{Client, segment};
 use proto::ByteSize;
 use proto::model::capacity::NO_NAMESPACES_FACT;
 
@@ -473,7 +474,7 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
         ProjectCommand::Quota(args) => people::project_quota(client, &args, output).await,
         ProjectCommand::Show(args) => show_project(client, &args.project, output).await,
         ProjectCommand::Note(ProjectNoteArgs { project, text }) => {
-            let user = super::named_user();
+            let user = client::named_user();
             let path = format!("/projects/{}/notes", segment(&project));
             print_done(&client.post(&path, &ProjectNoteRequest { text, user }).await?, output)
         }
@@ -579,10 +580,8 @@ fn project_text(project: &ProjectInfo) -> String {
             (counts.workspaces, "workspace"),
         ]
     });
-    let contents: Vec<String> = contents
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, what)| crate::output::time::counted(count, what))
-        .collect();
+    let contents: Vec<String> =
+        contents.filter(|(count, _)| *count > 0).map(|(count, what)| client::report::counted(count, what)).collect();
     let skipped = if project.skipped > 0 { format!(", {} skipped", project.skipped) } else { String::new() };
     fields(&[
         ("project", project.name.clone()),

@@ -13,11 +13,11 @@ use proto::ByteSize;
 use crate::args::{
     AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UserArgs, UserCommand,
 };
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::{date, now_unix_ms};
 use crate::output::{Printer, fields, print_done, say, serde_text, table};
+use client::error::CliError;
+use client::{Client, query, segment};
 
 const USAGE_TITLES: [&str; 4] = ["cpus", "gpus", "queued", "storage"];
 
@@ -25,7 +25,7 @@ pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, 
     output.finish(&client.get("/whoami").await?, |me: &Identity| {
         let mut rows = user_rows(&me.user);
         rows.insert(1, ("known by", me.via.clone()));
-        let named = crate::named_user();
+        let named = client::named_user();
         if !named.is_empty() && named != me.user.name && (me.is_node_owner || me.user.is_admin) {
             rows.insert(2, ("submits as", format!("{named}, because of FNODE_USER or FOUNDATIONS_USER")));
         }

@@ -12,11 +12,11 @@ use serde::Serialize;
 use super::storage::{at_risk, check_all};
 use super::{confirmed, short_id};
 use crate::args::{DrainArgs, RemoveNodeArgs};
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Printer, print_done, say};
-use crate::submit::bundle::bar;
+use client::error::CliError;
+use client::report::bar;
+use client::{Client, segment};
 
 /// Minimum pause between two looks. In a large cluster it is longer, because each look makes a pass.
 const LOOK_EVERY: Duration = Duration::from_millis(300);

@@ -12,13 +12,14 @@ use proto::ByteSize;
 
 use super::confirmed;
 use crate::args::{FreesArgs, StorageArgs, StorageCommand};
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::jobs::find_job::find_job;
-use crate::output::time::{ago, counted, now_unix_ms};
+use crate::output::time::{ago, now_unix_ms};
 use crate::output::{Printer, fields, print_done, say, table};
-use crate::submit::bundle::bar;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::report::bar;
+use client::report::counted;
+use client::{Client, query, segment};
 
 pub(super) const REPORT: &str = "/storage/report";
 const FRESH_REPORT: &str = "/storage/report?fresh=true";

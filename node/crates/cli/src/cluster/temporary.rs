@@ -8,12 +8,12 @@ use api::node::TemporaryInfo;
 use local::home::Home;
 
 use crate::args::temporary::{LeaveArgs, TemporaryArgs};
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::Printer;
 use crate::output::time::{length, now_unix_ms};
 use crate::settings::{Setting, SettingOrigin};
+use client::Client;
+use client::error::CliError;
 
 /// The start of the name of a data directory that was made for a temporary node.
 pub const PREFIX: &str = "fnode-temporary-";

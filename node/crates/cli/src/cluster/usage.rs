@@ -4,10 +4,10 @@ use api::people::{UsageReport, UsageRow};
 use comfy_table::Cell;
 
 use crate::args::UsageArgs;
-use crate::client::{Client, query};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Printer, table};
+use client::error::CliError;
+use client::{Client, query};
 
 pub(crate) async fn usage(mut client: Client, args: UsageArgs, output: Printer) -> Result<Exit, CliError> {
     let UsageArgs { by, weeks, user, project } = args;

@@ -6,8 +6,8 @@ use api::node::{NodeInfo, NodeStatus, PresenceState};
 use api::{Finding, Verdict};
 use local::home::Home;
 
-use crate::error::CliError;
 use crate::output::serde_text;
+use client::error::CliError;
 
 /// Says that the node of this data directory does not run, or that its cluster rejects it.
 pub(crate) fn daemon(home: &Path, info: Result<&NodeInfo, &CliError>) -> Option<Finding> {

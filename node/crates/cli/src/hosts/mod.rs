@@ -14,12 +14,12 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::{Child, ChildStdin, Command};
 
 use super::args::{AddNodeArgs, Cli, Command as Words};
-use super::client::{Client, segment};
-use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::output::{Printer, say};
 use api::node::{AcceptingState, LabelRequest, NodeInfo, NodeStatus, PresenceState};
 use api::{Done, Invitation, InviteRequest};
+use client::error::{CliError, plain};
+use client::{Client, segment};
 
 /// The label with the name under which `ssh` has reached a node.
 pub const HOST_LABEL: &str = "ssh-host";

@@ -9,10 +9,12 @@ use proto::ByteSize;
 use serde_json::Value;
 use similar::TextDiff;
 
-use crate::client::{Client, segment};
-use crate::error::{CliError, message};
-use crate::output::time::counted;
-use crate::output::{Printer, clean};
+use crate::error::message;
+use crate::output::Printer;
+use client::error::CliError;
+use client::report::clean;
+use client::report::counted;
+use client::{Client, segment};
 
 /// A larger file gets one line. Most of a notebook are outputs, which are not compared.
 const TEXT_MAX: u64 = 1 << 20;

@@ -10,10 +10,11 @@ use serde::Serialize;
 
 use super::compare::{distinct_texts, title};
 use super::track::shown;
-use crate::client::{Client, segment};
-use crate::error::{CliError, message};
+use crate::error::message;
 use crate::output::time::{ago, now_unix_ms};
 use crate::output::{Printer, say, screen, table};
+use client::error::CliError;
+use client::{Client, segment};
 
 /// Number of differences in a row of a table, and in the details of one experiment.
 const IN_ROW: usize = 4;

@@ -6,14 +6,15 @@ use comfy_table::Cell;
 use proto::names::WorkKind;
 use serde_json::Value;
 
-use super::find_job::{find_job, find_work};
 use super::{changed_lines, columns};
 use crate::args::CompareArgs;
-use crate::client::{Client, query};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::{Printer, clean, say, screen, table_as_titled};
+use crate::output::{Printer, say, screen, table_as_titled};
 use api::job::compare::{CompareKind, CompareRow, JobComparison};
+use client::error::CliError;
+use client::find_job::{find_job, find_work};
+use client::report::clean;
+use client::{Client, query};
 
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 40;

@@ -11,17 +11,17 @@ use serde_json::{Map, Value};
 
 use super::columns::{self, FIXED, FRACTION, WHOLE};
 use crate::args::{ExportArgs, ExportFormat, FilterArgs};
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::filter_pairs;
 use crate::output::sheet::{ColumnKind, Sheet, SheetColumn};
-use crate::output::time::counted;
 use crate::output::{ForTerminal, Printer, say};
 use api::Done;
 use api::error::ErrorCode;
 use api::job::{JobLine, JobPage};
 use api::track::{MetricSeries, SeriesNames};
+use client::error::CliError;
+use client::report::counted;
+use client::{Client, query, segment};
 
 /// Number of jobs per request. With their records, a response has about one megabyte.
 const PAGE: u32 = 200;

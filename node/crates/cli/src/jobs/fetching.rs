@@ -8,8 +8,9 @@ use api::job::{JobDetails, JobStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 use local::lock;
 
-use crate::client::{Client, segment};
-use crate::output::{clean, say};
+use crate::output::say;
+use client::report::clean;
+use client::{Client, segment};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const EXPLAIN_EVERY: Duration = Duration::from_secs(2);

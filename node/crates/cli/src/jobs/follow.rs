@@ -12,18 +12,18 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::fetching::{FetchLine, explain_waits};
-use super::find_job::find_job;
 use crate::args::LogsArgs;
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::alone;
 use crate::output::notes::NoteFilter;
 use crate::output::{Printer, say, write_out};
-use crate::submit::active_environment::explain_missing;
 use api::error::ErrorCode;
 use api::http::{ATTEMPT_HEADER, OFFSET_HEADER};
 use api::job::{AttemptInfo, JobDetails, JobStatus};
+use client::error::CliError;
+use client::find_job::find_job;
+use client::submit::active_environment::explain_missing;
+use client::{Client, query, segment};
 
 /// Maximum time to wait for the daemon. It is enough for an upgrade by hand.
 const RECONNECT_MAX: Duration = Duration::from_mins(15);
@@ -540,7 +540,7 @@ pub fn how(job: &JobDetails) -> String {
     };
     let warning = Some(&job.line.warning)
         .filter(|it| !it.is_empty())
-        .map(|it| format!(" (warning: {})", crate::output::clean(it, &[])));
+        .map(|it| format!(" (warning: {})", client::report::clean(it, &[])));
     format!("{how}{}{}", alone(&job.line), warning.unwrap_or_default())
 }
 

@@ -5,88 +5,33 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use indicatif::ProgressBar;
 use proto::ByteSize;
-use proto::directory::{FETCHED_MARK, MODES_FILE, is_in_repository, is_metadata_file};
-use serde::Serialize;
+use proto::directory::{FETCHED_MARK, is_metadata_file};
 
-use super::download::{write, write_small};
-use super::find_job::find_job;
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
-use super::merge::Merge;
 pub(crate) use super::modes::Modes;
 use crate::args::GetArgs;
-use crate::client::restarts::RestartWait;
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::place::{Aside, check_free, file_error};
-use crate::output::time::counted;
-use crate::output::{Printer, clean, say};
-use crate::submit::bundle::bar;
-use api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
+use crate::output::{Printer, say};
+use api::blob::{OutputFile, Outputs};
 use api::error::ErrorCode;
 use api::job::JobDetails;
+use client::error::CliError;
+use client::fetch::merge::Merge;
+use client::fetch::place::{Aside, check_free, file_error};
+use client::fetch::{Got, WantedFiles, bring_back, copy, fetch_to_node, outputs};
+use client::find_job::find_job;
+use client::report::clean;
+use client::report::counted;
+use client::{Client, query, segment};
 
-/// The output of the command.
-#[derive(Serialize)]
-pub(crate) struct Got {
-    job: String,
-    dir: String,
-    files: usize,
-    total_bytes: u64,
-    /// Submitted files that the job removed.
-    removed: Vec<String>,
-    /// The running attempt whose files these are. `None` for stored files.
-    attempt: Option<String>,
-    /// The paths at which the user's own version was kept.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    conflicts: Vec<String>,
-}
-
-impl Got {
-    /// Empty if the job has changed nothing.
-    pub(crate) fn summary(&self) -> String {
-        let written = (self.files > 0)
-            .then(|| format!("; wrote {}, {}", counted(self.files, "file"), ByteSize(self.total_bytes)));
-        written
-            .into_iter()
-            .chain((!self.removed.is_empty()).then(|| format!("; removed {}", self.removed.len())))
-            .collect()
-    }
-}
-
-/// Which stored files of a job are meant.
-#[derive(Clone, Copy, Default)]
-pub struct WantedFiles<'a> {
-    /// The submitted files, too.
-    pub whole: bool,
-    /// Only the submitted files, as they were sent.
-    pub submitted: bool,
-    pub artifacts: bool,
-    /// Empty for the result of the job.
-    pub attempt: &'a str,
-}
-
-impl WantedFiles<'_> {
-    fn of(args: &GetArgs) -> WantedFiles<'_> {
-        WantedFiles {
-            whole: args.whole || !args.paths.is_empty(),
-            submitted: args.submitted,
-            artifacts: !args.submitted && args.attempt.is_none(),
-            attempt: args.attempt.as_deref().unwrap_or_default(),
-        }
-    }
-
-    fn query(self) -> String {
-        let flag = |is_set| if is_set { "1" } else { "" }.to_owned();
-        query(&[
-            ("whole", flag(self.whole)),
-            ("submitted", flag(self.submitted)),
-            ("artifacts", flag(self.artifacts)),
-            ("attempt", self.attempt.to_owned()),
-        ])
+fn wanted_files(args: &GetArgs) -> WantedFiles<'_> {
+    WantedFiles {
+        whole: args.whole || !args.paths.is_empty(),
+        submitted: args.submitted,
+        artifacts: !args.submitted && args.attempt.is_none(),
+        attempt: args.attempt.as_deref().unwrap_or_default(),
     }
 }
 
@@ -117,7 +62,7 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
         return bring_back(client, id, merge, is_quiet).await.map(Some);
     }
     if args.paths.is_empty() {
-        match outputs(client, id, WantedFiles::of(args), is_quiet).await {
+        match outputs(client, id, wanted_files(args), is_quiet).await {
             Err(error) if error.has_code(ErrorCode::Conflict) => {}
             outputs => return get_stored(client, outputs?, args, is_quiet).await.map(Some),
         }
@@ -144,7 +89,7 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
         }));
     }
     if args.paths.is_empty() {
-        let outputs = outputs(client, id, WantedFiles::of(args), is_quiet).await?;
+        let outputs = outputs(client, id, wanted_files(args), is_quiet).await?;
         return get_stored(client, outputs, args, is_quiet).await.map(Some);
     }
     let JobFiles { job, total_bytes, files, .. } = listed;
@@ -158,7 +103,7 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
 
 async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
     destination(id, args)?;
-    let mut sent = outputs(client, id, WantedFiles::of(args), is_quiet).await?;
+    let mut sent = outputs(client, id, wanted_files(args), is_quiet).await?;
     let is_below = |file: &OutputFile, path: &str| {
         let path = Path::new(path);
         Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
@@ -181,7 +126,7 @@ async fn get_stored(
     let modes = Modes::of(client, &outputs, args).await?;
     outputs.files.retain(|file| !is_metadata_file(&file.path));
     outputs.total_bytes = outputs.files.iter().map(|file| file.size_bytes).sum();
-    let aside = copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?;
+    let aside = copy(client, &outputs, wanted_files(args), &dest, is_quiet).await?;
     let conflicts = deliver(client, &outputs.job, aside, outputs.files.iter().map(|it| it.path.as_str()), args).await?;
     modes.apply(&dest, &outputs, &conflicts);
     let Outputs { job, files, total_bytes, removed, .. } = outputs;
@@ -224,7 +169,7 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
     let root = below.and_then(|below| full.ancestors().nth(below.split('/').count())).or(dest).unwrap_or(&full);
     let merge = Merge::new(client, &job, root, None).await?;
     let is_submitted = merge.is_submitted_directory()
-        && crate::submit::directories::of_job(&job.line.id)
+        && client::directory::directories::of_job(&job.line.id)
             .is_none_or(|dir| root.canonicalize().is_ok_and(|it| it == dir));
     if job.line.array.is_some() || !(is_submitted || dest == Some(Path::new("."))) {
         return Ok(None);
@@ -238,120 +183,10 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
     Ok(Some(merge))
 }
 
-/// What a job that has ended has changed. The daemon has fetched these files.
-pub(crate) async fn changes(client: &mut Client, id: &str, is_quiet: bool) -> Result<Outputs, CliError> {
-    match outputs(client, id, WantedFiles::default(), is_quiet).await {
-        // The job may only have removed files.
-        Err(error) if error.has_code(ErrorCode::NotFound) => client.get(&format!("/jobs/{}/files", segment(id))).await,
-        all => all,
-    }
-}
-
-/// Applies the changes of a job to the user's directory.
-pub(crate) async fn bring_back(client: &mut Client, id: &str, merge: Merge, is_quiet: bool) -> Result<Got, CliError> {
-    let all = changes(client, id, is_quiet).await?;
-    apply_changes(client, all, merge, is_quiet).await
-}
-
-/// Only differences are downloaded.
-pub(crate) async fn apply_changes(
-    client: &mut Client,
-    mut all: Outputs,
-    mut merge: Merge,
-    is_quiet: bool,
-) -> Result<Got, CliError> {
-    if !all.files.is_empty() || !all.removed.is_empty() {
-        let files = merge.downloads(&all.files);
-        let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };
-        let mut aside = copy(client, &needed, WantedFiles::default(), &merge.root, is_quiet).await?;
-        aside.withdraw_incomplete_folders().map_err(|error| file_error(&merge.root, error))?;
-        merge.apply(&all, aside)?;
-    }
-    all.files.retain(|file| file.path != MODES_FILE && !is_in_repository(&file.path));
-    let (dir, total_bytes) = (merge.root.display().to_string(), all.files.iter().map(|file| file.size_bytes).sum());
-    Ok(Got {
-        job: all.job,
-        dir,
-        files: all.files.len(),
-        total_bytes,
-        removed: all.removed,
-        attempt: None,
-        conflicts: merge.conflicts,
-    })
-}
-
 fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
     let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(job.replace('/', ".")));
     if args.paths.is_empty() || !dest.is_dir() {
         check_free(&dest)?;
     }
     Ok(dest)
-}
-
-/// The list of files that a job created or changed. The daemon has fetched all of them.
-pub async fn outputs(
-    client: &mut Client,
-    job: &str,
-    wanted: WantedFiles<'_>,
-    is_quiet: bool,
-) -> Result<Outputs, CliError> {
-    fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
-    client.get(&format!("/jobs/{}/outputs{}", segment(job), wanted.query())).await
-}
-
-/// Copies the files to a temporary directory on the file system of `dest`. `wanted` must have the same value as for
-/// [`outputs`].
-pub async fn copy(
-    client: &mut Client,
-    outputs: &Outputs,
-    wanted: WantedFiles<'_>,
-    dest: &Path,
-    is_quiet: bool,
-) -> Result<Aside, CliError> {
-    let mut aside = Aside::new(dest)?;
-    let root = aside.files();
-    let bar = bar("fetching", is_quiet);
-    bar.set_length(outputs.total_bytes);
-    let files = outputs.files.iter().filter(|file| file.kind == OutputKind::File);
-    for file in write_small(client, &root, files, &bar).await {
-        let mut written = write(client, &root, file, &bar).await?;
-        // The daemon removes a damaged copy, and fetches the file from another node.
-        if matches!(written, Ok(false)) {
-            let _ = client.post::<BlobCheck>(&format!("/blobs/{}/check", segment(&file.content)), &()).await;
-            if fetch_to_node(client, &outputs.job, &wanted.query(), is_quiet).await.is_ok() {
-                written = write(client, &root, file, &ProgressBar::hidden()).await?;
-            }
-        }
-        if matches!(written, Ok(false)) {
-            let path = clean(&file.path, &[]);
-            return Err(client.broken(format!("has a damaged copy of {path}, and no other node has an intact one")));
-        }
-        if let Err(error) = written {
-            bar.suspend(|| aside.failures.add_unwritable(&file.path, &error));
-            aside.missing.push(file.path.clone());
-        }
-    }
-    bar.finish_and_clear();
-    aside.add_others(&outputs.files);
-    Ok(aside)
-}
-
-/// Lets the daemon fetch the files from other nodes. This has no time limit, because it can take long. Existing files
-/// are not fetched again. The query selects the files.
-async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
-    let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
-    let bar = bar("from other nodes", is_quiet);
-    let take = |FetchEvent { bytes_done, bytes_total, done, error }| {
-        bar.set_length(bytes_total);
-        bar.set_position(bytes_done);
-        error.map_or(Ok(done.then(|| bar.finish_and_clear())), |error| Err(CliError::Refused(error)))
-    };
-    let mut wait = RestartWait::default();
-    loop {
-        let response = client.open(&route).await?;
-        match client.follow(response, &take).await {
-            Err(error) if wait.pause(client, &error).await => {}
-            result => return result,
-        }
-    }
 }

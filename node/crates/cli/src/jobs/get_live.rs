@@ -12,11 +12,11 @@ use hyper::body::Body as _;
 use indicatif::ProgressBar;
 
 use super::job_files::JobFiles;
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
-use crate::output::place::{Aside, create, make_room};
 use crate::output::say;
-use crate::submit::bundle::bar;
+use client::error::CliError;
+use client::fetch::place::{Aside, create, make_room};
+use client::report::bar;
+use client::{Client, query, segment};
 
 /// Number of files that are fetched at the same time. Each one waits for a round trip to the node of the job.
 const FETCHED_AT_ONCE: usize = 4;

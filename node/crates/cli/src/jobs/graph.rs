@@ -7,15 +7,15 @@ use std::fmt::Write as _;
 use comfy_table::Cell;
 use serde::{Deserialize, Serialize};
 
-use super::find_job::find_job;
 use crate::args::GraphArgs;
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::length;
 use crate::output::{Printer, table};
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{JobDetails, JobLine, JobStatus};
+use client::error::CliError;
+use client::find_job::find_job;
+use client::{Client, segment};
 
 /// Name of the artifact.
 const ARTIFACT: &str = "foundations_stages.json";

@@ -4,11 +4,11 @@ use api::job::MarkRequest;
 
 use super::{compare, follow, get, graph, job_files, origin, record, rerun, waiting};
 use crate::args::JobCommand;
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::Printer;
 use crate::{jobs, levers};
+use client::Client;
+use client::error::CliError;
 
 pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, CliError> {
     match command {

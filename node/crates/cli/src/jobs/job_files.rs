@@ -9,13 +9,14 @@ use comfy_table::{Cell, CellAlignment};
 use proto::ByteSize;
 use serde::Serialize;
 
-use super::find_job::find_job;
 use crate::args::FilesArgs;
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::{ago, counted, now_unix_ms};
+use crate::output::time::{ago, now_unix_ms};
 use crate::output::{Printer, say, table};
+use client::error::CliError;
+use client::find_job::find_job;
+use client::report::counted;
+use client::{Client, query, segment};
 
 /// Number of times that a command begins again because the attempt of the job has ended meanwhile.
 pub(crate) const RESTARTS_MAX: usize = 3;

@@ -7,10 +7,10 @@ use api::job::relevance::direction;
 use api::job::{JobDetails, JobStatus};
 use proto::ContentId;
 
-use crate::client::Client;
 use crate::output::say;
-use crate::submit::active_environment::last_lines;
-use crate::submit::bundle::cache_file;
+use client::Client;
+use client::directory::user_cache::cache_file;
+use client::submit::active_environment::last_lines;
 
 const HOW: &str = "printed numbers do not count, so call foundations.log_metric(\"loss\", value), or write a \
     metrics.json, a CSV log or TensorBoard events";

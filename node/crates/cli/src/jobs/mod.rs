@@ -3,17 +3,14 @@
 mod changed_lines;
 pub(crate) mod changes;
 pub(crate) mod compare;
-mod download;
 pub(crate) mod export;
 pub(crate) mod fetching;
-pub mod find_job;
 pub mod follow;
 pub mod get;
 pub(crate) mod get_live;
 pub(crate) mod graph;
 pub(crate) mod job_command;
 pub(crate) mod job_files;
-pub(crate) mod merge;
 pub(crate) mod metrics_hint;
 mod modes;
 mod origin;
@@ -28,11 +25,9 @@ use hyper::Method;
 use proto::ByteSize;
 
 use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
-use super::client::{Client, query, segment};
-use super::error::CliError;
 use super::exit::Exit;
-use super::output::{ColumnRank, Printer, clean, fields, print_done, ranked_table, say, screen, table};
-use crate::output::time::{ago, counted, date, length, now_unix_ms};
+use super::output::{ColumnRank, Printer, fields, print_done, ranked_table, say, screen, table};
+use crate::output::time::{ago, date, length, now_unix_ms};
 use api::error::ErrorCode;
 use api::explain::JobExplanation;
 pub(crate) use api::job::columns;
@@ -42,7 +37,11 @@ use api::job::{
 };
 use api::submit::EditRequest;
 use api::track::ScriptError;
-use find_job::{find_job, find_work};
+use client::error::CliError;
+use client::find_job::{find_job, find_work};
+use client::report::clean;
+use client::report::counted;
+use client::{Client, query, segment};
 
 /// Number of jobs per request.
 const PAGE: u32 = 1_000;

@@ -14,8 +14,8 @@ use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::model::blob::os_path;
 
 use crate::args::GetArgs;
-use crate::client::{Client, segment};
-use crate::error::CliError;
+use client::error::CliError;
+use client::{Client, segment};
 
 /// A directory inherits this bit from its parent, and keeps it.
 const SET_GROUP: u32 = 0o2000;

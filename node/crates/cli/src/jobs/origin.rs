@@ -6,12 +6,13 @@ use std::path::Path;
 use api::error::ErrorBody;
 use api::job::origin::{FileWriter, OriginChain, OriginJob, OriginSource, OriginSourceKind};
 
-use crate::client::{Client, query};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::{counted, date};
+use crate::output::time::date;
 use crate::output::{Printer, fields, say};
 use crate::versions::show::{code_text, links_text};
+use client::error::CliError;
+use client::report::counted;
+use client::{Client, query};
 
 const MAYBE_COPIED: &str = " (it was submitted with this content, and may have only copied or touched it)";
 
@@ -22,8 +23,8 @@ pub(super) async fn origin(
     output: Printer,
 ) -> Result<Exit, CliError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let project = project.map_or_else(crate::project::here, Ok)?;
-    let job = super::merge::fetched_from(file).unwrap_or_default();
+    let project = project.map_or_else(client::project::here, Ok)?;
+    let job = client::fetch::merge::fetched_from(file).unwrap_or_default();
     let route =
         format!("/origins/{}{}", hash(file)?, query(&[("name", name), ("job", job), ("project", project.clone())]));
     let mut chain: OriginChain = client.get(&route).await?;

@@ -8,11 +8,12 @@ use comfy_table::Cell;
 use proto::ByteSize;
 
 use crate::args::QueueArgs;
-use crate::client::{Client, query};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::{ago, counted, date, length};
+use crate::output::time::{ago, date, length};
 use crate::output::{ColumnRank, Printer, ranked_table, screen};
+use client::error::CliError;
+use client::report::counted;
+use client::{Client, query};
 
 /// Maximum number of nodes that one line names.
 const NODES_MAX: usize = 3;

@@ -5,15 +5,15 @@ use std::io::IsTerminal as _;
 use proto::ByteSize;
 use serde_json::json;
 
-use super::find_job::find_job;
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Printer, say, write_out};
-use crate::submit::large_diff::LEFT_OUT;
 use api::job::JobDetails;
 use api::record::CheckoutInfo;
 use api::runtime_info::RuntimeInfo;
+use client::directory::large_diff::LEFT_OUT;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::{Client, segment};
 
 /// Number of characters of a commit id that are printed. `--json` prints the whole id.
 const COMMIT_SHOWN: usize = 12;

@@ -1,17 +1,17 @@
 //! `fnode job rerun`: submits a job again, with the files of that time or with new ones.
 
-use super::find_job::find_job;
 use super::follow;
 use crate::args::RerunArgs;
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
-use crate::submit::changes;
-use crate::submit::prepare::WorkKind;
 use api::job::JobDetails;
 use api::submit::{RerunRequest, SubmitResponse, check_takes_arguments};
+use client::error::CliError;
+use client::find_job::find_job;
+use client::submit::changes;
+use client::submit::prepare::WorkKind;
+use client::{Client, segment};
 
 pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;

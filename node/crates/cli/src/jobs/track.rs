@@ -6,11 +6,11 @@ use proto::model::statistic::Statistic;
 use proto::model::track::SYSTEM_PREFIX;
 use serde_json::Value;
 
-use crate::output::time::counted;
 use crate::output::{ColumnRank, screen};
 use api::job::relevance::{self, Relevance};
 use api::job::{JobDetails, JobLine};
 use api::track::MetricInfo;
+use client::report::counted;
 
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 24;

@@ -3,14 +3,15 @@
 use futures::future::select_all;
 use tokio::time::Instant;
 
-use super::find_job::find_job;
 use super::follow::{interruptible, wait_quietly, wait_to_end};
 use crate::args::WaitArgs;
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::{Printer, clean, say};
+use crate::output::{Printer, say};
 use api::job::JobDetails;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::report::clean;
+use client::{Client, segment};
 
 pub(crate) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, CliError> {
     let late = Exit::Job(args.timeout_code);

@@ -5,11 +5,11 @@ use api::text::moment::{WallClock, WholeDay};
 use comfy_table::Cell;
 
 use crate::args::{BookingArgs, BookingCommand};
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::time::now_unix_ms;
 use crate::output::{Printer, print_done, table};
+use client::error::CliError;
+use client::{Client, segment};
 
 /// Maximum number of jobs in the way that are named for each booking.
 const NAMED_MAX: usize = 20;

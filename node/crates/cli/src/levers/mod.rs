@@ -7,12 +7,13 @@ use api::submit::EditRequest;
 use hyper::Method;
 
 use crate::args::{MarkArgs, PolicyCommand, RequeueArgs, ResourceArgs, StopWorkArgs};
-use crate::client::{Client, query, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::change_each;
-use crate::output::{Printer, clean, fields, print_done, say};
+use crate::output::{Printer, fields, print_done, say};
 use crate::values::seconds_text;
+use client::error::CliError;
+use client::report::clean;
+use client::{Client, query, segment};
 
 impl From<ResourceArgs> for EditRequest {
     fn from(ResourceArgs { cpus, memory, gpus, gpu_memory, gpu_model }: ResourceArgs) -> Self {

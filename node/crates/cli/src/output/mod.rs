@@ -6,9 +6,8 @@
 //! original data. The log of a job is never changed, like in `docker logs`, because its colours and progress bars are
 //! meant for the terminal.
 
-pub(crate) mod mover;
 pub(crate) mod notes;
-pub mod place;
+pub mod reporter;
 pub(crate) mod screen;
 pub(crate) mod sheet;
 mod table;
@@ -16,13 +15,14 @@ pub mod time;
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use client::report::clean;
 use comfy_table::{Cell, Color};
 use serde::Serialize;
 
-use super::error::CliError;
 use super::exit::Exit;
 use api::Done;
 use api::job::JobStatus;
+use client::error::CliError;
 pub use table::table;
 pub(crate) use table::{ColumnRank, ranked_table, table_as_titled};
 
@@ -219,12 +219,6 @@ impl<W: io::Write> io::Write for ForTerminal<W> {
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
-}
-
-/// Escapes control characters, except those in `keeps`. They could affect the terminal or break a table.
-pub(super) fn clean(text: &str, keeps: &[char]) -> String {
-    let is_odd = |c: char| c.is_control() && !keeps.contains(&c);
-    text.chars().flat_map(|c| if is_odd(c) { c.escape_default().collect() } else { vec![c] }).collect()
 }
 
 /// Aligned lines with names and values. Empty values are left out.

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use super::write_out;
-use crate::error::CliError;
+use client::error::CliError;
 
 const PREFIX: &[u8] = b"fnode: ";
 

@@ -114,6 +114,16 @@ pub(crate) fn first(lines: impl Iterator<Item = String>) -> String {
     chosen(lines.map(|line| (Some(()), line)).collect()).join("\n")
 }
 
+/// The shortest text that means the caller's newest work in `project`, for a command that is suggested. Its name would
+/// first mean older work in the project of this directory, so work in another project gets the start of its id.
+pub(crate) fn shortest_name(id: &str, name: &str, project: &str) -> String {
+    let short_id = short_ids(vec![id.to_owned()]).concat();
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    let is_here = client::project::here().is_ok_and(|here| here == project);
+    if is_plain && is_here && name.len() < short_id.len() { name.to_owned() } else { short_id }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,8 +3,8 @@
 
 use comfy_table::{Cell, ColumnConstraint, ContentArrangement, Table, Width, presets};
 
-use super::clean;
 use super::screen::{self, THE_REST, width_of};
+use client::report::clean;
 
 /// Columns with sentences, which are wrapped.
 const SENTENCES: [&str; 13] = [

@@ -12,9 +12,9 @@ use proto::text::shell::Inserter;
 use super::repeat::{self, Instance};
 use super::{options, paths};
 use crate::args::SubmitArgs;
-use crate::error::CliError;
 use crate::options::file::{Mistake, command, entries, text, texts};
 use crate::values::{self, Pair};
+use client::error::CliError;
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// Maximum size of a text after its parameters were inserted.
@@ -88,7 +88,7 @@ impl PipelineFile {
         }
         let steps =
             content.get("steps").ok_or_else(|| Mistake::anywhere("the file has no steps; add the key `steps`"))?;
-        let of_project = crate::options::of_values([("project", project.as_str())])
+        let of_project = client::options::of_values([("project", project.as_str())])
             .map_err(|error| Mistake::anywhere(&error.to_string()))?;
         let (mut jobs, mut lines_of_files) = (Vec::new(), Vec::new());
         for (entry, instance) in entries(steps)?.iter().zip(&instances) {
@@ -154,7 +154,7 @@ fn names(content: &Map, choices: &Choices<'_>, path: &Path, dir: &Path) -> Resul
         (None, None) => Ok(default.unwrap_or_default().to_string_lossy().into_owned()),
     };
     let given = Some(pick(choices.project, "project", None)?).filter(|given| !given.is_empty());
-    let project = crate::project::for_work(given.as_deref(), Some(dir));
+    let project = client::project::for_work(given.as_deref(), Some(dir));
     let project = project.map_err(|error| Mistake::anywhere(&error.to_string()))?;
     Ok((pick(choices.name, "name", path.file_stem())?, project))
 }

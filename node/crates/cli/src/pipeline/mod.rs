@@ -16,17 +16,17 @@ use api::submit::SubmitRequest;
 use proto::GroupId;
 
 use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::submit::cache::leave_out_definition;
-use super::submit::changes::change;
-use super::submit::prepare::{Preparation, WorkKind};
 use super::values::Pair;
 use crate::jobs::follow::{is_passing, reconnect};
-use crate::jobs::merge::Merge;
 use crate::output::time::now_unix_ms;
+use client::error::CliError;
+use client::fetch::merge::Merge;
+use client::submit::changes::change;
+use client::submit::prepare::{Preparation, WorkKind};
+use client::{Client, segment};
 pub(super) use file::Choices;
 use file::PipelineFile;
 
@@ -171,7 +171,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
         };
     }
     request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
-    request.user = super::named_user();
+    request.user = client::named_user();
     Ok(request)
 }
 

@@ -8,10 +8,10 @@ use yaml::YamlEntry;
 
 use super::file::GRAPH_KEYS;
 use crate::args::SubmitArgs;
-use crate::error::CliError;
 use crate::options::file::{Mistake, add, command, entries, text};
 use crate::sweep::file::SweepFile;
 use crate::sweep::start::checked;
+use client::error::CliError;
 
 /// The job of a step. Its keys replace the `defaults`, except that keys with values, such as `env`, are combined.
 /// The options in the file of a sweep come between the two. Also returns the definition of that sweep.

@@ -10,14 +10,15 @@ use api::sweep::SweepDetails;
 use proto::directory::MODES_FILE;
 use proto::version::is_within;
 
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::jobs::get::{Got, apply_changes, changes};
-use crate::jobs::merge::{Merge, declared_paths};
-use crate::output::place::file_error;
-use crate::output::time::counted;
-use crate::output::{Printer, clean, say};
+use crate::output::{Printer, say};
+use client::Client;
+use client::error::CliError;
+use client::fetch::merge::{Merge, declared_paths};
+use client::fetch::place::file_error;
+use client::fetch::{Got, apply_changes, changes};
+use client::report::clean;
+use client::report::counted;
 
 pub(super) async fn get(mut client: Client, pipeline: &str, dir: &Path, output: Printer) -> Result<Exit, CliError> {
     let got = fetch(&mut client, pipeline, dir, |merge| merge, output.is_json()).await?;

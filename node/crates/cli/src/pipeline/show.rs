@@ -12,15 +12,17 @@ use serde::de::IgnoredAny;
 use super::file::PipelineFile;
 use super::path;
 use crate::args::PipelineFollowArgs;
-use crate::client::{Client, query};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::changes::{self, MetricColumns};
-use crate::jobs::find_job::{own_user, shortest_name};
 use crate::jobs::follow::{interruptible, is_passing, reconnect};
 use crate::jobs::track;
-use crate::output::time::{ago, counted, length, now_unix_ms};
+use crate::output::screen::shortest_name;
+use crate::output::time::{ago, length, now_unix_ms};
 use crate::output::{Printer, fields, say, serde_text, table};
+use client::error::CliError;
+use client::find_job::own_user;
+use client::report::counted;
+use client::{Client, query};
 
 /// Seconds for which a request waits for the end of a step, while the progress is shown and while it is not.
 const WATCH_S: u64 = 1;
@@ -80,7 +82,7 @@ pub(super) async fn present(
     for (name, job) in
         pipeline.steps.iter().filter_map(|it| Some((&it.name, it.job.as_ref().filter(|job| !job.warning.is_empty())?)))
     {
-        say(&format!("fnode: warning: step {name}: {}", crate::output::clean(&job.warning, &[])));
+        say(&format!("fnode: warning: step {name}: {}", client::report::clean(&job.warning, &[])));
     }
     let results =
         if output.is_json() { Results::default() } else { Results::read(&mut client, &pipeline, output).await? };
@@ -98,7 +100,7 @@ async fn follow(
     loop {
         for (name, job) in pipeline.steps.iter().filter_map(|step| Some((&step.name, step.job.as_ref()?))) {
             if !job.cache.is_empty() && announced.insert(job.id.clone()) {
-                say(&format!("fnode: step {name} {}", crate::output::clean(&job.cache, &[])));
+                say(&format!("fnode: step {name} {}", client::report::clean(&job.cache, &[])));
             }
         }
         if pipeline.line.state != PipelineStatus::Running {

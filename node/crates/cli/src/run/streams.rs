@@ -8,12 +8,12 @@ use api::job::session::SHELL_COMMAND;
 use api::job::{JobDetails, JobStatus};
 use api::submit::SubmitRequest;
 
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::jobs::follow;
 use crate::output::say;
 use crate::session::shell::attach_to_run;
-use crate::submit::active_environment::last_lines;
+use client::error::CliError;
+use client::submit::active_environment::last_lines;
+use client::{Client, segment};
 
 /// Without arguments, these read their program from standard input.
 const INTERPRETERS: [&str; 8] = ["bash", "sh", "zsh", "python", "python3", "ipython", "R", "julia"];

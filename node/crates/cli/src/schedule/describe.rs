@@ -6,9 +6,10 @@ use std::time::Duration;
 use comfy_table::Cell;
 
 use crate::jobs::changes::MetricColumns;
-use crate::output::time::{counted, date, exact, length, now_unix_ms};
+use crate::output::time::{date, exact, length, now_unix_ms};
 use crate::output::{Printer, fields, serde_text, table};
 use api::schedule::{ScheduleDetails, ScheduleInfo, SchedulePreview, TickInfo, TickTime};
+use client::report::counted;
 
 /// Number of rows of the history that are shown by default.
 const ROWS: usize = 10;

@@ -7,19 +7,19 @@ mod requests;
 use hyper::Method;
 
 use super::args::{PipelineFollowArgs, ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
-use super::client::{Client, query, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, print_done, say};
 use crate::jobs::follow;
 use crate::jobs::follow::LogStart;
-use crate::submit::changes::own_shell;
 use api::Done;
 use api::schedule::{
     AddScheduleRequest, RunScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo,
     check_name,
 };
 use api::text::moment::WholeDay;
+use client::error::CliError;
+use client::submit::changes::own_shell;
+use client::{Client, query, segment};
 
 pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Printer) -> Result<Exit, CliError> {
     let details = match command {

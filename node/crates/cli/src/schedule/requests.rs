@@ -6,16 +6,18 @@ use api::text::moment::{Tense, WallClock, WholeDay};
 use proto::schedule::{TimeError, Timetable};
 
 use crate::args::{ScheduleOptions, SubmitArgs};
-use crate::client::Client;
-use crate::error::CliError;
-use crate::options::of_values;
 use crate::output::time::now_unix_ms;
 use crate::pipeline::{Choices, chosen, request_of_file};
-use crate::submit::prepare::{WorkKind, prepare};
-use crate::submit::{self, changes, sbatch};
+use crate::submit;
+use crate::submit::sbatch;
 use crate::values::Pair;
 use api::pipeline::PipelineRequest;
 use api::schedule::{ScheduleDetails, ScheduleSettings};
+use client::Client;
+use client::error::CliError;
+use client::options::of_values;
+use client::submit::changes;
+use client::submit::prepare::{WorkKind, prepare};
 
 /// Sends the files, and returns the settings that the user has given. `old` is the schedule that is edited.
 pub(super) async fn settings(

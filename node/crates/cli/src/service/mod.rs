@@ -14,19 +14,19 @@ use super::args::{
     ServiceLogsArgs, ServiceOpenArgs, ServicePromoteArgs, ServiceRollbackArgs, ServiceScaleArgs, ServiceStartArgs,
     ServiceUpdateArgs, WaitOptions,
 };
-use super::client::{Client, query, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::page;
 use crate::jobs::follow;
-use crate::project;
 use api::Done;
 use api::error::ErrorCode;
 use api::service::{
     CallRequest, CallResponse, ReplicaInfo, RollbackRequest, ServiceDetails, ServiceSettingsRequest, ServiceStatus,
     Services, StartServiceRequest, TrafficShare, UpdateServiceRequest,
 };
+use client::error::CliError;
+use client::project;
+use client::{Client, query, segment};
 use wait::{Waited, wait_for_revision};
 
 /// The node stops reading the response of a call after this time, or this size.
@@ -111,7 +111,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
     let is_package = options.models.is_empty() && options.command.is_empty() && options.port.is_none();
     let has_source = !is_package || options.job.is_some() || options.dir.is_some() || options.replica.has("image");
     let changed: ServiceDetails = if !has_source {
-        let only_project = crate::options::of_values(options.replica.value("project").map(|name| ("project", name)))?;
+        let only_project = client::options::of_values(options.replica.value("project").map(|name| ("project", name)))?;
         if *options != (RevisionOptions { replica: only_project, ..RevisionOptions::default() })
             || find(&mut client, &args.name).await?.is_none()
         {
@@ -261,7 +261,7 @@ fn read_body(given: &str) -> Result<String, CliError> {
     let remedy = r#"use a file with JSON, or JSON text such as '{"x": 1}'"#;
     let file = if given == "-" { Some("/dev/stdin") } else { given.strip_prefix('@') };
     let body = match file.map(Path::new) {
-        Some(path) => super::text_file::read(path, u64::MAX, remedy)?,
+        Some(path) => client::text_file::read(path, u64::MAX, remedy)?,
         None => given.to_owned(),
     };
     let body = body.trim_start_matches('\u{feff}');

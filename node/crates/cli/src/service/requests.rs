@@ -4,14 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::args::{PolicyOptions, RevisionOptions, ScalingOptions};
-use crate::client::Client;
-use crate::error::CliError;
-use crate::jobs::find_job::find_job;
 use crate::output::say;
-use crate::submit::changes;
-use crate::submit::prepare::{WorkKind, prepare};
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
 use api::submit::{Packages, SubmitRequest};
+use client::Client;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::submit::changes;
+use client::submit::prepare::{WorkKind, prepare};
 
 const MANIFEST: &str = "foundations_package_manifest.yaml";
 
@@ -22,9 +22,9 @@ pub async fn first(
     project: &str,
     is_quiet: bool,
 ) -> Result<RevisionRequest, CliError> {
-    let (user, project, command) = (crate::named_user(), project.to_owned(), options.command.clone());
+    let (user, project, command) = (client::named_user(), project.to_owned(), options.command.clone());
     let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
-    crate::options::with_params(&options.replica)?.apply(&mut job);
+    client::options::with_params(&options.replica)?.apply(&mut job);
     prepare(client, &mut job, options.dir.as_deref(), WorkKind::Job, is_quiet).await?;
     revision(client, options, job, is_quiet).await
 }
@@ -36,7 +36,7 @@ pub(crate) async fn next(
     service: &ServiceDetails,
     is_quiet: bool,
 ) -> Result<UpdateServiceRequest, CliError> {
-    let earlier = crate::options::of_words(service.revisions.first().map_or(&[], |newest| &newest.options))?;
+    let earlier = client::options::of_words(service.revisions.first().map_or(&[], |newest| &newest.options))?;
     let mut job = SubmitRequest {
         project: service.service.project.clone(),
         command: options.command.clone(),

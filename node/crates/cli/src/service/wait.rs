@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::details;
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::jobs::follow::{interruptible, is_passing, reconnect};
 use crate::output::{for_people, say, serde_text};
 use api::service::{ReplicaInfo, ReplicaState, ServiceDetails, ServiceStatus};
+use client::error::CliError;
+use client::{Client, segment};
 
 /// The pause between two requests doubles from the first value to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(25);

@@ -15,11 +15,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{LOOK_MAX, SessionStream, find_started, open, refusal};
 use crate::args::{ForwardArgs, PortPair};
-use crate::client::{Client, segment};
-use crate::error::{CliError, plain};
 use crate::exit::Exit;
 use crate::jobs::follow::{self, how, interruptible};
 use crate::output::{Printer, say};
+use client::error::{CliError, plain};
+use client::{Client, segment};
 
 /// The output for one port.
 #[derive(Serialize)]

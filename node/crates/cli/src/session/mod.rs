@@ -17,13 +17,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::args::ExecArgs;
-use super::client::{Client, segment};
-use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::jobs::fetching::FetchLine;
-use super::jobs::find_job::{find_job, find_work};
 use super::jobs::follow::{self, how};
 use super::output::say;
+use client::error::{CliError, plain};
+use client::find_job::{find_job, find_work};
+use client::{Client, segment};
 use relay::{Relay, SessionEnd};
 
 /// A job that was just submitted is queued for a moment, and the end of a job takes a moment to arrive.

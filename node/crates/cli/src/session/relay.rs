@@ -14,7 +14,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{SessionStream, handle};
-use crate::error::CliError;
+use client::error::CliError;
 
 /// As in `ssh`, these keys leave a terminal that no longer responds.
 const ESCAPE: [u8; 3] = *b"\r~.";

@@ -12,14 +12,14 @@ use tokio::time::{Instant, sleep};
 use super::relay::{self, Relay, SessionEnd};
 use super::{EndSignals, LOOK_MAX, MOMENT, SessionStream, ended, explain_loss, open, wait_for_start};
 use crate::args::{ShellArgs, SubmitArgs};
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::jobs::find_job::find_job;
 use crate::jobs::follow::{interruptible, is_passing};
-use crate::options::of_values;
 use crate::output::say;
 use crate::submit::submit_job;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::options::of_values;
+use client::{Client, segment};
 
 /// A shell waits as long for its client.
 const RECONNECT_MAX: Duration = Duration::from_secs(300);

@@ -15,11 +15,12 @@ use api::job::session::{SessionKind, SessionRequest};
 use super::relay::Relay;
 use super::{find_started, run};
 use crate::args::SshProxyArgs;
-use crate::client::{Client, SharedSocket, When};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::Printer;
 use crate::settings::SOCKET_VARIABLE;
+use client::Client;
+use client::connection::{SharedSocket, When};
+use client::error::CliError;
 
 const DOMAIN: &str = ".fnode";
 /// In the home of the user.

@@ -7,9 +7,10 @@ use api::job::{JobDetails, JobStatus};
 use api::submit::SubmitRequest;
 
 use crate::args::SubmitArgs;
-use crate::client::Client;
-use crate::error::CliError;
-use crate::output::{clean, say};
+use crate::output::say;
+use client::Client;
+use client::error::CliError;
+use client::report::clean;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -19,7 +20,7 @@ pub(crate) fn add_default(args: &mut SubmitArgs) -> Result<(), CliError> {
     let has_chosen = args.no_cache || args.options.has("cache");
     let Some(dir) = args.files().filter(|_| !has_chosen) else { return Ok(()) };
     if local::project_file::read(dir).map_err(CliError::Wrong)?.cache {
-        args.options = std::mem::take(&mut args.options).then(&crate::options::of_values([("cache", "true")])?);
+        args.options = std::mem::take(&mut args.options).then(&client::options::of_values([("cache", "true")])?);
     }
     Ok(())
 }

@@ -4,10 +4,10 @@ use api::forecast::{Forecast, ForecastAction, ForecastRequest, Forecasts};
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Printer, table};
+use client::Client;
+use client::error::CliError;
 
 #[derive(Serialize)]
 struct WithForecast<T> {

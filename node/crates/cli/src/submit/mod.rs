@@ -1,54 +1,27 @@
-//! `fnode submit`: creates the request from the arguments, prepares it, and prints the response. Start with
-//! `prepare.rs`, which all other ways to submit work call, too.
+//! `fnode submit`: creates the request from the arguments, lets the crate `client` prepare it, and prints the response.
 
-pub(crate) mod active_environment;
-pub(crate) mod batches;
-pub(crate) mod bundle;
-mod bundle_warnings;
 pub(crate) mod cache;
-pub(crate) mod changes;
-mod checkout;
-mod chosen_files;
-mod desk;
-pub(crate) mod directories;
-mod earlier_results;
 pub(crate) mod forecast;
-mod gpu_hints;
-mod hidden_files;
-pub(crate) mod large_diff;
-mod launchers;
-mod own_installs;
-pub(crate) mod path_hints;
-pub mod prepare;
 pub mod sbatch;
-pub mod slips;
-mod stored;
-mod variables;
 
-use std::path::Path;
-
-use local::package_files::PackageFiles;
-use proto::{ByteSize, GroupId, Manifest};
+use proto::{ByteSize, GroupId};
 use serde::Serialize;
 
 use super::args::SubmitArgs;
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, say};
-use crate::jobs::find_job::find_work;
 use crate::jobs::follow;
 use crate::jobs::follow::LogStart;
-use crate::output::time::{counted, now_unix_ms};
-use api::error::ErrorCode;
-use api::job::{JobDetails, JobStatus};
-use api::submit::{CACHE_MODE, EnvironmentInfo, SubmitRequest, SubmitResponse};
-use bundle::Sent;
-use prepare::WorkKind;
+use crate::output::time::now_unix_ms;
+use api::job::JobStatus;
+use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse};
+use client::Client;
+use client::error::CliError;
+use client::report::counted;
+use client::submit::bundle::Sent;
+use client::submit::prepare::WorkKind;
+use client::submit::{check_directory, desk, post, prepare_job};
 
-/// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
-/// job.
-const REPEATS_MAX: u32 = 3;
 const DECIDED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The output of `fnode submit`.
@@ -122,64 +95,8 @@ pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet:
     Ok(submitted(post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref()))
 }
 
-/// Prepares a job of [`request`]. Unlike other work, it may wait for jobs, and later commands find it by its directory.
-pub async fn prepare_job(
-    client: &mut Client,
-    job: &mut SubmitRequest,
-    dir: Option<&Path>,
-    work: WorkKind,
-    is_quiet: bool,
-) -> Result<Option<Sent>, CliError> {
-    for dependency in &mut job.after {
-        dependency.job = find_work(client, &dependency.job, "run=true").await?.id;
-    }
-    let sent = prepare::prepare(client, job, dir, work, is_quiet).await?;
-    dir.inspect(|dir| directories::remember(&job.id, dir));
-    Ok(sent)
-}
-
-/// Chooses the Python environment among the `files` of `dir`. Also returns a note about that choice.
-pub fn environment(
-    files: &Manifest,
-    dir: &Path,
-    job: &SubmitRequest,
-) -> Result<(Option<EnvironmentInfo>, Option<String>), CliError> {
-    let chosen = PackageFiles::of(files).for_job(job, &|path| std::fs::read(dir.join(path)).ok());
-    let (environment, note) = chosen.map_err(|error| CliError::usage(error.message, error.hint))?;
-    Ok((environment.as_ref().map(Into::into), note.filter(|_| job.image.is_none())))
-}
-
-/// Sends the request until there is a response. If the response of an earlier request was lost, the id shows that the
-/// job was accepted.
-pub async fn post(
-    client: &mut Client,
-    route: &str,
-    request: &impl Serialize,
-    id: &str,
-) -> Result<SubmitResponse, CliError> {
-    let mut repeats = 0;
-    loop {
-        match client.post(route, request).await {
-            Err(CliError::Broken { .. }) if repeats < REPEATS_MAX => repeats += 1,
-            Err(error) if repeats > 0 && error.has_code(ErrorCode::Conflict) => {
-                let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
-                return Ok(SubmitResponse {
-                    id: id.to_owned(),
-                    jobs: job.line.array.map_or(1, |counts| counts.total),
-                    held_by: Vec::new(),
-                    state: job.line.state,
-                    node: job.line.node,
-                    explanation: None,
-                    warning: String::new(),
-                });
-            }
-            response => return response,
-        }
-    }
-}
-
 pub fn submitted(response: SubmitResponse, request: &SubmitRequest, sent: Option<&Sent>) -> Submitted {
-    let short_name = crate::jobs::find_job::shortest_name(&response.id, &request.name, &request.project);
+    let short_name = crate::output::screen::shortest_name(&response.id, &request.name, &request.project);
     let bundle = sent.map(|sent| BundleLine {
         manifest: sent.answer.manifest.clone(),
         files: sent.answer.files,
@@ -271,12 +188,12 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     }
     let mut request = SubmitRequest {
         id: GroupId::v7(now_unix_ms(), rand::random()).to_string(),
-        user: super::named_user(),
+        user: client::named_user(),
         project: project(args)?,
         command: args.command.clone(),
         ..SubmitRequest::default()
     };
-    super::options::with_params(&args.options)?.apply(&mut request);
+    client::options::with_params(&args.options)?.apply(&mut request);
     request.set_umask(desk::umask());
     if args.is_run {
         crate::run::complete(&mut request)?;
@@ -294,29 +211,7 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
     let given = args.options.value("project");
     args.files().filter(|_| given.is_none()).map(check_directory).transpose()?;
-    crate::project::for_work(given, args.files())
-}
-
-/// Checks the directory first, because everything else depends on it.
-fn check_directory(dir: &Path) -> Result<(), CliError> {
-    let error = match std::fs::metadata(dir) {
-        Ok(meta) if meta.is_dir() => return Ok(()),
-        Ok(_) => blobs::PackError::NotADirectory(dir.to_owned()),
-        Err(_) if dir.to_string_lossy().contains('=') => {
-            let what = format!("no such directory: {}", dir.display());
-            return Err(CliError::usage(
-                what,
-                "if it is a further value, repeat its option, as in --env A=1 --env B=2",
-            ));
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => blobs::PackError::NotFound(dir.to_owned()),
-        Err(source) => blobs::PackError::Unreadable { path: dir.to_owned(), source },
-    };
-    let line = CliError::Pack(error).to_string();
-    if line.contains("; ") {
-        return Err(CliError::Wrong(line));
-    }
-    Err(CliError::usage(line, "use the directory with the files of the job, or --no-bundle"))
+    client::project::for_work(given, args.files())
 }
 
 #[cfg(test)]

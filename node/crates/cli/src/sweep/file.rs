@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use proto::text::shell::Inserter;
 use serde_json::Value as Json;
 
-use crate::error::CliError;
 use crate::options::file::{Mistake, add, command, entries, option_of, text};
 use crate::output::say;
 use crate::settings::Variables;
 use api::options::Options;
 use api::options::entrances::SWEEP;
 use api::sweep_definition::DefinitionError;
+use client::error::CliError;
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// The command of a file that has only a `program`.

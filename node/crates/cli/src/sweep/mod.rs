@@ -15,20 +15,20 @@ use hyper::Method;
 use serde::Serialize;
 
 use super::args::{SweepCommand, SweepExtendArgs, SweepListArgs, SweepReportArgs, SweepResumeArgs};
-use super::client::{Client, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say, table};
 use crate::jobs::follow::{is_passing, reconnect};
 use crate::output::time::{ago, now_unix_ms};
-use crate::submit::changes;
-use crate::submit::prepare::WorkKind;
 use api::Done;
 use api::job::JobDetails;
 use api::levers::SweepChange;
 use api::sweep::{
     Decision, ExtendRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepLine, Sweeps,
 };
+use client::error::CliError;
+use client::submit::changes;
+use client::submit::prepare::WorkKind;
+use client::{Client, segment};
 use overview::Overview;
 
 /// Number of times to repeat a report because the daemon was restarted.

@@ -3,16 +3,18 @@
 use comfy_table::{Cell, Color};
 
 use super::{chart, trials, word};
-use crate::client::Client;
-use crate::error::CliError;
 use crate::jobs::track::shortened;
 use crate::jobs::track::shown;
-use crate::output::time::{counted, length, now_unix_ms};
-use crate::output::{Printer, clean, screen, table};
+use crate::output::time::{length, now_unix_ms};
+use crate::output::{Printer, screen, table};
 use api::job::{JobDetails, JobPage};
 use api::sweep::{
     ParameterInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts, TrialInfo, TrialQuery, TrialStatus,
 };
+use client::Client;
+use client::error::CliError;
+use client::report::clean;
+use client::report::counted;
 
 const PROGRESS_WIDTH: usize = 40;
 const BAR_WIDTH: usize = 20;

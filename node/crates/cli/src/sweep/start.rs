@@ -9,15 +9,15 @@ use super::file::{SweepFile, unknown_macro};
 use super::trials::{parameter_cells, parameter_names};
 use super::watch;
 use crate::args::{SubmitArgs, SweepStartArgs};
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::time::counted;
 use crate::output::{Printer, fields, say, table_as_titled};
-use crate::submit::prepare::WorkKind;
 use crate::submit::{self, Submitted};
 use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
 use api::sweep_definition;
+use client::Client;
+use client::error::CliError;
+use client::report::counted;
+use client::submit::prepare::WorkKind;
 
 /// Number of trials that `--dry-run` shows.
 const SAMPLES: u32 = 10;
@@ -37,13 +37,14 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     }
     submit::cache::leave_out_definition(&mut job, submission.files(), &args.file);
     let sent =
-        submit::prepare_job(&mut client, &mut job, submission.files(), WorkKind::Sweep, output.is_json()).await?;
+        client::submit::prepare_job(&mut client, &mut job, submission.files(), WorkKind::Sweep, output.is_json())
+            .await?;
     if args.dry_run {
         let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };
         return submit::forecast::finish(client, &request, (&preview, preview_text(&preview)), output).await;
     }
     let request = SweepRequest { job, definition };
-    let response = submit::post(&mut client, "/sweeps", &request, &request.job.id).await?;
+    let response = client::submit::post(&mut client, "/sweeps", &request, &request.job.id).await?;
     let submitted = submit::submitted(response, &request.job, sent.as_ref());
     if !submitted.answer.warning.is_empty() {
         say(&format!("fnode: warning: {}", submitted.answer.warning));

@@ -8,8 +8,6 @@ use serde_json::{Value, json};
 use super::overview::{metric, number, result};
 use super::{details, word};
 use crate::args::{ExportFormat, SweepBestArgs, SweepExportArgs, SweepTrialsArgs};
-use crate::client::{Client, query};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::export::{ExportTarget, Spool, print_exported};
 use crate::jobs::track::shown;
@@ -18,6 +16,8 @@ use crate::output::time::{length, now_unix_ms};
 use crate::output::{ColumnRank, Printer, fields, ranked_table, say, screen};
 use api::error::ErrorBody;
 use api::sweep::{SweepDetails, TrialInfo, TrialPage, TrialQuery, TrialSort, TrialStatus};
+use client::error::CliError;
+use client::{Client, query};
 
 /// Number of trials per request of an export.
 const PAGE: u32 = 2_000;

@@ -10,13 +10,13 @@ use serde::de::IgnoredAny;
 use super::overview::{self, Overview};
 use super::{details, last_round, word};
 use crate::args::SweepFollowArgs;
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::follow::{interruptible, is_passing, reconnect};
 use crate::output::time::length;
 use crate::output::{Printer, for_people, say, write_out};
 use api::sweep::{SweepDetails, SweepLine, SweepStatus, TrialCounts};
+use client::Client;
+use client::error::CliError;
 
 /// Seconds between two requests for the progress, and between two requests for the end only.
 const WATCH_S: u64 = 1;

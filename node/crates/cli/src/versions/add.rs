@@ -10,14 +10,7 @@ use proto::version::{AssetKind, Pattern};
 use super::download::Staging;
 use super::{advance, bucket, calling_job, download, hub, route, show};
 use crate::args::AddArgs;
-use crate::client::Client;
-use crate::error::CliError;
-use crate::jobs::find_job::find_job;
-use crate::named_user;
 use crate::output::{Printer, fields};
-use crate::project;
-use crate::submit::bundle;
-use crate::submit::bundle::bar;
 use api::blob::BundleResponse;
 use api::error::ErrorCode;
 use api::node::NodeInfo;
@@ -26,6 +19,13 @@ use api::version::{
     AddVersionRequest, AddVersionResponse, CopyResponse, ImportRequest, ImportResponse, full_name, is_mlflow_reference,
 };
 use blobs::{PackError, PackProgress, survey_data};
+use client::Client;
+use client::error::CliError;
+use client::find_job::find_job;
+use client::named_user;
+use client::project;
+use client::report::bar;
+use client::submit::bundle;
 
 pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, output: Printer) -> Result<(), CliError> {
     let AddArgs { name, source, from_job, pattern, aliases, project, share, notes } = args;
@@ -147,8 +147,8 @@ pub(super) async fn store(
         bar.set_length(bytes_total);
         bar.set_position(bytes_done);
     };
-    let surveyed =
-        survey_data(path, &parsed, &bundle::cache_file(path), free, progress).map_err(|error| match error {
+    let surveyed = survey_data(path, &parsed, &client::directory::user_cache::cache_file(path), free, progress)
+        .map_err(|error| match error {
             PackError::Empty(_) => {
                 CliError::usage(format!("{} has no files to add", path.display()), "check --pattern and .fnodeignore")
             }

@@ -12,10 +12,10 @@ use proto::model::place::Place;
 use proto::version::Pattern;
 
 use super::download::Staging;
-use crate::error::CliError;
 use crate::output::say;
-use crate::submit::bundle::bar;
 use api::error::{ErrorBody, ErrorCode};
+use client::error::CliError;
+use client::report::bar;
 
 const AT_ONCE: usize = 8;
 const OUTAGE_MAX: Duration = Duration::from_secs(60);

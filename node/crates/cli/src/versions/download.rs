@@ -12,9 +12,10 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderName, IF_RANGE,
 use reqwest::{Response, StatusCode, Url};
 use tokio::time::timeout;
 
-use crate::error::CliError;
-use crate::submit::bundle::{bar, cache_file};
 use api::error::{ErrorBody, ErrorCode};
+use client::directory::user_cache::cache_file;
+use client::error::CliError;
+use client::report::bar;
 
 const REDIRECTS_MAX: usize = 10;
 /// Maximum time without any data from the server.

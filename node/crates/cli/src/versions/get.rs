@@ -16,13 +16,14 @@ use serde::Serialize;
 
 use super::{advance, calling_job, exact, route};
 use crate::args::GetVersionArgs;
-use crate::client::Client;
-use crate::error::CliError;
-use crate::output::place::{Failures, check_free, create, file_error, make_directory, make_room};
-use crate::output::time::counted;
-use crate::output::{Printer, clean};
-use crate::submit::bundle::bar;
+use crate::output::Printer;
 use api::version::{UseRequest, UseResponse, VersionInfo, full_name};
+use client::Client;
+use client::error::CliError;
+use client::fetch::place::{Failures, check_free, create, file_error, make_directory, make_room};
+use client::report::bar;
+use client::report::clean;
+use client::report::counted;
 
 /// The output of the command.
 #[derive(Serialize)]
@@ -205,7 +206,7 @@ async fn fill(
         }
     } else {
         let route = format!("/blobs/{content}");
-        let mut body = crate::client::restarts::Download::open(client, &route).await?;
+        let mut body = client::connection::restarts::Download::open(client, &route).await?;
         while let Some(data) = body.next(client).await?
             && write(&data)
         {}

@@ -16,14 +16,14 @@ use tokio::io::AsyncWriteExt as _;
 use super::download::Staging;
 use super::{add, get, list_files, route};
 use crate::args::GetVersionArgs;
-use crate::client::{Client, segment};
-use crate::error::{CliError, plain};
-use crate::named_user;
 use crate::output::say;
 use api::error::{ErrorBody, ErrorCode};
 use api::people::ProjectMembers;
 use api::version::hub::{HubAddress, HubCopies, HubCopy, is_commit};
 use api::version::{AddVersionRequest, AddVersionResponse, AssetDetails, full_name};
+use client::error::{CliError, plain};
+use client::named_user;
+use client::{Client, segment};
 
 /// A file of a commit.
 #[derive(Serialize, Deserialize)]

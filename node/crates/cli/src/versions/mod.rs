@@ -13,12 +13,12 @@ use indicatif::ProgressBar;
 use proto::version::{AssetKind, Reference};
 
 use super::args::{Notes, VersionCommand};
-use super::client::{Client, query, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done};
 use api::Done;
 use api::version::{AssetDetails, AssetInfo, Assets, ChangeAssetRequest, TransferProgress, VersionFiles, VersionInfo};
+use client::error::CliError;
+use client::{Client, query, segment};
 pub(crate) use show::links_text;
 
 pub(crate) async fn run(

@@ -10,8 +10,8 @@ use proto::version::AssetKind;
 use serde_json::Value;
 
 use super::hub;
-use crate::client::Client;
-use crate::error::CliError;
+use client::Client;
+use client::error::CliError;
 
 const ROUTES: [&str; 7] = ["forecasts", "jobs", "sweeps", "pipelines", "services", "schedules", "workspaces"];
 /// The fields that lead to jobs. Other fields may have any JSON of the user.

@@ -8,9 +8,10 @@ use proto::version::AssetKind;
 use serde_json::Value;
 
 use crate::jobs::changes::MetricColumns;
-use crate::output::time::{ago, counted, date, now_unix_ms};
+use crate::output::time::{ago, date, now_unix_ms};
 use crate::output::{fields, table};
 use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo, VersionLink, full_name};
+use client::report::counted;
 
 /// Number of versions and of jobs in the text. `--json` has more.
 pub(super) const SHOWN: usize = 20;
@@ -42,7 +43,7 @@ pub(super) fn size_text(version: &VersionInfo) -> String {
 
 /// A name as a user in this directory writes it.
 pub(super) fn name_here(project: &str, name: &str) -> String {
-    if crate::project::here().is_ok_and(|here| here == project) { name.to_owned() } else { full_name(project, name) }
+    if client::project::here().is_ok_and(|here| here == project) { name.to_owned() } else { full_name(project, name) }
 }
 
 pub(crate) fn links_text(links: &[VersionLink]) -> String {
@@ -56,7 +57,7 @@ pub(super) fn list_text(kind: AssetKind, assets: &[AssetInfo]) -> String {
     if assets.is_empty() {
         return format!("no {}; add one with: fnode {kind} add NAME PATH", kind.plural());
     }
-    let here = crate::project::here().unwrap_or_default();
+    let here = client::project::here().unwrap_or_default();
     let has_projects = assets.iter().any(|asset| asset.project != here);
     let row = |asset: &AssetInfo| {
         let aliases: Vec<String> = asset.aliases.iter().map(|(alias, label)| format!("{alias}={label}")).collect();

@@ -6,8 +6,9 @@ use api::workspace::{SaveInfo, WorkspaceDetails, WorkspaceInfo, WorkspaceStatus}
 use comfy_table::{Cell, Color};
 use proto::ByteSize;
 
-use crate::output::time::{ago, counted, date, exact, now_unix_ms};
+use crate::output::time::{ago, date, exact, now_unix_ms};
 use crate::output::{Printer, serde_text, table};
+use client::report::counted;
 
 pub(super) fn list(workspaces: &[WorkspaceInfo], output: Printer) -> String {
     if workspaces.is_empty() {

@@ -17,14 +17,14 @@ use proto::directory::private::PRIVATE_FILE;
 use proto::workspace::{DISK_FULL, SAVE_FAILED};
 
 use super::args::{LogsArgs, WorkspaceCommand};
-use super::client::{Client, query, segment};
-use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::{cluster, page};
-use crate::jobs::{follow, get};
-use crate::output::place;
-use crate::output::time::counted;
+use crate::jobs::follow;
+use client::error::CliError;
+use client::fetch::place;
+use client::report::counted;
+use client::{Client, query, segment};
 
 /// Time after which a waiting command says what it waits for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
@@ -151,7 +151,7 @@ async fn finish(
 }
 
 async fn link(client: &mut Client, name: &str, tool: String) -> Result<WorkspaceLink, CliError> {
-    client.post(&route(name, "/links"), &WorkspaceLinkRequest { user: super::named_user(), tool }).await
+    client.post(&route(name, "/links"), &WorkspaceLinkRequest { user: client::named_user(), tool }).await
 }
 
 fn open(client: &Client, link: &WorkspaceLink, only_prints: bool, output: Printer) {
@@ -186,12 +186,16 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
         }
     };
     let modes = match files.files.iter().find(|file| file.path == PRIVATE_FILE) {
-        Some(list) => get::Modes::of_private_files(&mut client, &format!("/blobs/{}", list.content)).await?,
-        None => get::Modes::default(),
+        Some(list) => {
+            crate::jobs::get::Modes::of_private_files(&mut client, &format!("/blobs/{}", list.content)).await?
+        }
+        None => crate::jobs::get::Modes::default(),
     };
     files.files.retain(|file| !file.path.starts_with(".venv/") && file.path != PRIVATE_FILE);
     files.total_bytes = files.files.iter().map(|file| file.size_bytes).sum();
-    get::copy(&mut client, &files, get::WantedFiles::default(), &to, output.is_json()).await?.move_to(&to)?;
+    client::fetch::copy(&mut client, &files, client::fetch::WantedFiles::default(), &to, output.is_json())
+        .await?
+        .move_to(&to)?;
     modes.apply(&to, &files, &[]);
     let (count, size, dir) = (files.files.len(), ByteSize(files.total_bytes), to.display().to_string());
     let got = serde_json::json!({ "workspace": name, "dir": dir, "files": count, "total_bytes": size.0 });

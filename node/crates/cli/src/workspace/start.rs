@@ -10,14 +10,14 @@ use serde::Serialize;
 
 use super::{describe, is_starting, link, open, route, wait};
 use crate::args::WorkspaceStartArgs;
-use crate::client::Client;
-use crate::error::CliError;
 use crate::exit::Exit;
-use crate::named_user;
 use crate::output::{Printer, say};
-use crate::project;
-use crate::submit::changes;
-use crate::submit::prepare::{WorkKind, prepare};
+use client::Client;
+use client::error::CliError;
+use client::named_user;
+use client::project;
+use client::submit::changes;
+use client::submit::prepare::{WorkKind, prepare};
 
 #[derive(Serialize)]
 struct Started {

@@ -1,5 +1,5 @@
 //! Applies the rules for earlier results and hidden files to the bundle of a laptop. They are those of
-//! `cli/src/submit/prepare.rs`.
+//! `client/src/submit/prepare.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,14 +14,14 @@ use futures::future::try_join_all;
 use proto::cluster::environments::NO_ENVIRONMENTS_FACT;
 
 use crate::args::{DoctorArgs, SubmitArgs};
-use crate::client::{Client, segment};
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::follow::interruptible;
-use crate::options::of_values;
 use crate::output::{Printer, say};
-use crate::project;
-use crate::submit::prepare::{WorkKind, prepare};
+use client::error::CliError;
+use client::options::of_values;
+use client::project;
+use client::submit::prepare::{WorkKind, prepare};
+use client::{Client, segment};
 use probes::{ProbeResult, Probes, finding};
 
 /// What the checks of one node have found.

@@ -13,10 +13,10 @@ use proto::GroupId;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use crate::client::Client;
-use crate::error::CliError;
 use crate::jobs::follow::{how, wait};
 use crate::output::time::now_unix_ms;
+use client::Client;
+use client::error::CliError;
 
 /// The beginning of a line with a finding.
 const MARK: &str = "finding: ";
@@ -117,7 +117,7 @@ impl Probes {
         let id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
         self.unfinished.borrow_mut().insert(id.clone());
         let request = SubmitRequest { id: id.clone(), ..request.clone() };
-        crate::submit::post(&mut self.client.another(), "/jobs", &request, &id).await?;
+        client::submit::post(&mut self.client.another(), "/jobs", &request, &id).await?;
         Ok(id)
     }
 

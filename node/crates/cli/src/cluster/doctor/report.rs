@@ -9,9 +9,9 @@ use api::{Finding, Verdict};
 use comfy_table::{Cell, Color};
 use serde::Serialize;
 
-use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output::{Printer, serde_text, table};
+use client::error::CliError;
 
 const HIDDEN: &str = "***";
 /// A word of this length with a digit may be a token or an id.

@@ -9,8 +9,8 @@ use std::io::{self, Write};
 use serde_json::Value;
 
 use crate::args::ExportFormat;
-use crate::error::CliError;
 use crate::jobs::columns::{number, special, text};
+use client::error::CliError;
 
 /// The type of a column. A column with values of different types is text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
