@@ -12,7 +12,7 @@ from node.sdk.tests import support
 
 from foundations import _client, _home, _system
 from foundations._errors import ConfigurationError, DaemonError, NoDaemonError, SubmissionError
-from foundations._laptop import cli, download, listing, login, slips, submit, text, transport
+from foundations._laptop import cli, download_files, listing, login, slips, submit, text, transport
 
 PIN = "3f" * 32
 
@@ -127,10 +127,10 @@ class Windows(support.Case):
             "aux/NUL.txt": "%61ux/%4EUL.txt",
             "end./null": "end%2E/null",
         }.items():
-            self.assertEqual(download._free_place(self.dir, given, warnings.append), self.path(expected))
+            self.assertEqual(download_files._free_place(self.dir, given, warnings.append), self.path(expected))
         # Where names ignore case, this is how A.txt meets a.txt.
         self.write("a.txt", "first")
-        self.assertEqual(download._free_place(self.dir, "a.txt", warnings.append), self.path("a~.txt"))
+        self.assertEqual(download_files._free_place(self.dir, "a.txt", warnings.append), self.path("a~.txt"))
         self.assertEqual(len(warnings), 5)
 
 

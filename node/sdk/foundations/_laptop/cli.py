@@ -28,7 +28,7 @@ from .._errors import (
 )
 from .._jobs.deployment import _LogReader, _retry
 from .._jobs.metric_values import statistics
-from . import download, login, run, screen, sessions, submit, text, tracking, transport, waiting
+from . import download, download_files, login, run, screen, sessions, submit, text, tracking, transport, waiting
 from .text import counted, printable, size_text
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
@@ -664,7 +664,7 @@ def _get(options: argparse.Namespace) -> None:
     else:
         got = download.get(transport.shared(), job, options.paths, options.whole, to, _say)
     if not options.to:
-        download.mark_fetched(got["dir"])
+        download_files.mark_fetched(got["dir"])
     what = f"{counted(got['files'], 'file')}, {size_text(got['total_bytes'])}"
     _print(options.json, got, f"copied {what} of {'running ' * bool(got['attempt'])}job {job} to {got['dir']}")
 

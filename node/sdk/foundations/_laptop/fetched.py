@@ -1,4 +1,4 @@
-"""What fetches have put into a directory, as in `node/crates/client/src/fetch/merge/record.rs`."""
+"""What fetches have put into a directory, as in `node/crates/merge/src/record.rs`."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ from typing import Iterable, Iterator
 
 from .. import _home
 
-# The writers of an entry, as in `proto::directory::EntryWriter`.
-USER, SAME_JOB, EARLIER_JOB, LATER_JOB = "user", "same job", "earlier job", "later job"
-_PARTS_MAX = 256
+_LINK = "link to "
 _TURN_MAX_S = 3600
 
 
@@ -29,15 +27,16 @@ class FetchedFile:
     inherited: int = 0
     parts: dict[str, int] = dataclasses.field(default_factory=dict)
 
-    def add_part(self, job: str, size: int) -> None:
-        others = [part for part in self.parts.items() if part[0] != job]
-        self.parts = dict([*others, (job, size)][-_PARTS_MAX:])
+    @property
+    def target(self) -> str:
+        """Empty unless it is a link."""
+        return self.digest[len(_LINK) :] if self.digest.startswith(_LINK) else ""
 
 
 def digest(place: str, size: int | None = None) -> str:
     """The SHA-256 of a file or of its first `size` bytes, or the target of a link."""
     if os.path.islink(place):
-        return "link to " + os.readlink(place)
+        return _LINK + os.readlink(place)
     found, left = hashlib.sha256(), os.path.getsize(place) if size is None else size
     with open(place, "rb") as file:
         while piece := file.read(min(left, 1 << 20)):

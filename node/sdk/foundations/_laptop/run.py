@@ -70,7 +70,7 @@ def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
     job, got = _retry(lambda: client.wait(job_id, 30)), None
     if not plan["no_bundle"]:
         merge = Merge(transport, job, os.fspath(root), say)
-        merge.is_requested = False
+        merge.is_after_run = True
         got = download.bring_back(transport, job, merge, say)
     if plan["json"]:
         print(json.dumps({"job": job, "files": got}))

@@ -137,7 +137,7 @@ async fn get_stored(
 async fn deliver<'a>(
     client: &mut Client,
     id: &str,
-    aside: Aside,
+    mut aside: Aside,
     paths: impl Iterator<Item = &'a str>,
     args: &GetArgs,
 ) -> Result<Vec<String>, CliError> {
@@ -148,7 +148,7 @@ async fn deliver<'a>(
         let job = client.get(&format!("/jobs/{}", segment(id))).await?;
         let mut merge = Merge::new(client, &job, &dest, None).await?;
         aside.make_durable(&dest)?;
-        merge.protect(paths, &aside).map_err(|error| file_error(&dest, error))?;
+        merge.protect(paths, &mut aside).map_err(|error| file_error(&dest, error))?;
         conflicts = merge.conflicts;
     }
     aside.move_to(&dest).map(|()| conflicts)

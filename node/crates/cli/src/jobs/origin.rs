@@ -24,7 +24,7 @@ pub(super) async fn origin(
 ) -> Result<Exit, CliError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let project = project.map_or_else(client::project::here, Ok)?;
-    let job = client::fetch::merge::fetched_from(file).unwrap_or_default();
+    let job = client::fetch::record::fetched_from(file).unwrap_or_default();
     let route =
         format!("/origins/{}{}", hash(file)?, query(&[("name", name), ("job", job), ("project", project.clone())]));
     let mut chain: OriginChain = client.get(&route).await?;

@@ -20,10 +20,13 @@ use crate::report::clean;
 use crate::report::counted;
 use crate::{Client, query, segment};
 
+mod disk;
 pub(crate) mod download;
+mod marks;
 pub mod merge;
 pub(crate) mod mover;
 pub mod place;
+pub mod record;
 
 /// What a fetch has brought.
 #[derive(Serialize)]

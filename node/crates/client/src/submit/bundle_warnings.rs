@@ -37,7 +37,7 @@ pub(super) fn large_and_ignored(dir: &Path, manifest: &Manifest) -> Option<Strin
     }
     let seen = blobs::seen_by_git(dir);
     // Results belong to the directory, because the next job may read them.
-    let results = crate::fetch::merge::fetched_among(dir, manifest, |path| !seen.contains(path));
+    let results = crate::fetch::record::fetched_among(dir, manifest, |path| !seen.contains(path));
     let mut sizes = BTreeMap::<&str, u64>::new();
     for (path, size) in sized {
         let mut on_the_way = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);

@@ -11,7 +11,7 @@ use proto::Manifest;
 use proto::model::job_options::JobOptions;
 
 use super::prepare::{Messages, WorkKind};
-use crate::fetch::merge::fetched_among;
+use crate::fetch::record::fetched_among;
 use crate::{Client, segment};
 
 /// Maximum number of earlier jobs whose options are read for a warning. Each costs a request.

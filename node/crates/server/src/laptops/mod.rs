@@ -2,6 +2,7 @@
 //! and `docs/design/laptops.md` explains how both sides share the work.
 
 mod files;
+mod merges;
 mod plans;
 pub(crate) mod ports;
 mod preparations;
@@ -16,6 +17,7 @@ use api::submit::laptop::{
 use api::track::RunResponse;
 use axum::http::Method as M;
 use proto::model::codec::BODY_MAX;
+use serde_json::Value;
 
 use crate::routes::Right::{AnyUser, JobUser, Reader};
 use crate::routes::Route;
@@ -31,6 +33,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(M::POST, "/laptop/blobs", AnyUser, "Store a blob and get its content id", files::blob).takes_bytes(usize::MAX).gives::<BlobResponse>().internal(),
         Route::new(M::POST, "/laptop/bundles", AnyUser, "Register a bundle from a list of files, and get the ids of its missing files", files::bundle).takes::<BundleListing>().at_most(BODY_MAX).gives::<BundleResponse>().internal(),
         Route::new(M::POST, "/laptop/preparations", AnyUser, "Learn which files a job should get, and what its user must know", preparations::answer).takes::<PreparationRequest>().at_most(PLAN_MAX).gives::<PreparationResponse>().internal(),
+        Route::new(M::POST, "/jobs/{id}/merges", Reader, "Plan where the outputs of a job go in a directory, or ask more about it", merges::plan).takes::<Value>().at_most(BODY_MAX).gives::<Value>().internal(),
         Route::new(M::POST, "/laptop/runs", AnyUser, "Track a script that runs on a machine without a node as a job", runs::begin).takes::<ClientRunRequest>().gives::<RunResponse>().internal(),
         Route::new(M::POST, "/jobs/{id}/track", JobUser, "Add metrics, parameters and artifacts to such a job, or end it", runs::track).takes::<TrackRequest>().gives::<Done>().internal(),
     ]

@@ -2,67 +2,67 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 
 use proto::Manifest;
 use proto::directory::units::is_next_file;
 use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content};
-use proto::model::blob::{FileKind, os_path};
+use proto::model::blob::FileKind;
 
-use super::Merge;
-use super::appends::extends;
-use crate::report;
-use crate::report::clean;
+use crate::{Directory, Merger, Side};
 
 #[derive(Default)]
-pub(super) struct Overlaps {
+pub(crate) struct Overlaps {
     /// The tags of the jobs that have changed a file which this job has changed, too.
     rivals: BTreeSet<String>,
     /// The files that keep the result of a later job.
-    pub(super) superseded: Vec<String>,
+    pub(crate) superseded: Vec<String>,
     /// The files whose earlier results have arrived while this job ran, and are replaced.
-    pub(super) overtaken: Vec<String>,
+    pub(crate) overtaken: Vec<String>,
     /// The tags of the jobs of those results.
-    pub(super) overtaken_jobs: BTreeSet<String>,
+    pub(crate) overtaken_jobs: BTreeSet<String>,
     /// The files with [`FetchAction::Yield`].
-    pub(super) yielded: Vec<String>,
+    pub(crate) yielded: Vec<String>,
     /// The files with [`FetchAction::Prevail`].
-    pub(super) prevailed: Vec<String>,
+    pub(crate) prevailed: Vec<String>,
 }
 
 fn listed<T: AsRef<str>>(paths: &[T]) -> Option<String> {
     let (first, others) = paths.split_first()?;
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    Some(clean(first.as_ref(), &[]) + &more)
+    Some(first.as_ref().to_owned() + &more)
 }
 
 fn directory_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-impl Merge {
-    /// Call it before any file is moved. `staged` has the downloaded ones. Rows in a shared table make no rivals.
-    pub(super) fn find_rivals(&mut self, made: &Manifest, staged: &Path) {
-        let rival_at = |path: &str, own: Option<&FileKind>| {
-            let other = self.record.get(path).filter(|it| it.job != self.tag && it.kind.is_some())?;
-            let is_no_change = |given| {
-                other.is(Some(given))
-                    || own.is_some_and(|own| has_same_content(given, own))
-                    || extends(&staged.join(os_path(path)), path, given).is_ok_and(|is_appended| is_appended)
-            };
-            (!self.given(path).is_some_and(is_no_change)).then(|| other.job.clone())
-        };
-        let written = made.files.iter().filter_map(|file| rival_at(&file.path, Some(&file.kind)));
-        self.overlaps.rivals = written.chain(made.removed.iter().filter_map(|path| rival_at(path, None))).collect();
+impl<D: Directory> Merger<D> {
+    /// Call it before any file is moved.
+    pub(crate) fn find_rivals(&mut self, made: &Manifest) {
+        let written = made.files.iter().filter_map(|file| self.rival_at(&file.path, Some(&file.kind)));
+        let removed = made.removed.iter().filter_map(|path| self.rival_at(path, None));
+        self.overlaps.rivals = written.chain(removed).collect();
+    }
+
+    /// The other job that has changed `path`, if this job has changed it to `own`. Two jobs that each append a row to
+    /// `results.csv` are no rivals: the file gets both rows.
+    fn rival_at(&self, path: &str, own: Option<&FileKind>) -> Option<String> {
+        let other = self.record.get(path).filter(|it| it.job != self.tag && it.kind.is_some())?;
+        let is_no_change = self.given(path).is_some_and(|given| {
+            other.is(Some(given))
+                || own.is_some_and(|own| has_same_content(given, own))
+                || self.extends(Side::Job, path, given).is_ok_and(|is_appended| is_appended)
+        });
+        (!is_no_change).then(|| other.job.clone())
     }
 
     /// The rule for whole files, with two exceptions. A file with the next free number replaces none of another job. A job
     /// that has written the bytes which it got takes nobody's added rows.
-    pub(super) fn action_among_runs(
+    pub(crate) fn action_among_runs(
         &self,
+        from: &str,
         path: &str,
         made: &FileKind,
-        new: &Path,
         local: &LocalEntry,
         all: &Manifest,
     ) -> io::Result<FetchAction> {
@@ -79,12 +79,12 @@ impl Merge {
         };
         Ok(match local.action_beside_job(given, made, are_rivals) {
             FetchAction::Replace | FetchAction::Yield
-                if has_same_content(given, made) && extends(&self.place(path), path, given)? =>
+                if has_same_content(given, made) && self.extends(Side::User, path, given)? =>
             {
                 FetchAction::Skip
             }
             FetchAction::Superseded | FetchAction::Prevail
-                if local.equals(Some(given)) && extends(new, path, given)? =>
+                if local.equals(Some(given)) && self.extends(Side::Job, from, given)? =>
             {
                 FetchAction::Replace
             }
@@ -92,31 +92,32 @@ impl Merge {
         })
     }
 
-    pub(super) fn name_overlaps(&self, job: &str) {
+    pub(crate) fn name_overlaps(&mut self) {
+        let (job, mut notes) = (&self.job, Vec::new());
         let Overlaps { superseded, overtaken, overtaken_jobs, yielded, prevailed, .. } = &self.overlaps;
         let get = format!("for this job's, use: fnode job get {job}");
         if let Some(paths) = listed(superseded) {
             let own = self.neighbours(superseded, |job| job == self.tag);
             let own = own.map(|own| format!(", beside {own} of this job")).unwrap_or_default();
-            report::note(&format!("a later job has written {paths}, and its result stays{own}; {get}"));
+            notes.push(format!("a later job has written {paths}, and its result stays{own}; {get}"));
         }
         if let Some(paths) = listed(overtaken) {
             let left = self.neighbours(overtaken, |job| overtaken_jobs.contains(job));
             let left = left.map(|left| format!("; {left} here is still from that job")).unwrap_or_default();
-            report::note(&format!(
+            notes.push(format!(
                 "an earlier job has also written {paths}; its result is replaced here, but stays with that job{left}"
             ));
         }
         if let Some(paths) = listed(yielded) {
-            report::note(&format!(
+            notes.push(format!(
                 "the job has left {paths} with the bytes that it got, so the new result of another job stays; {get}"
             ));
         }
         if let Some(paths) = listed(prevailed) {
-            report::note(&format!(
-                "a later job has left {paths} with the bytes that it got, so this job's result is here"
-            ));
+            notes
+                .push(format!("a later job has left {paths} with the bytes that it got, so this job's result is here"));
         }
+        self.notes.extend(notes);
     }
 
     /// The new results of some jobs in the directories of `paths`.
@@ -127,7 +128,7 @@ impl Merge {
                 && directories.contains(directory_of(path))
                 && file.base.is_some()
                 && !file.is(self.given(path))
-                && self.place(path).symlink_metadata().is_ok()
+                && self.entry(path).is_some()
         });
         listed(&Vec::from_iter(found.map(|(path, _)| path)))
     }

@@ -1,69 +1,64 @@
 //! Keeps the directories together that a job has created. `proto::directory::units` has the rule.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::path::Path;
 
 use proto::Manifest;
 use proto::checkpoint::moves::ancestors;
 use proto::directory::units::{Unit, UnitPlace, units};
 use proto::directory::{EntryWriter, FETCHED_MARK, LocalEntry, is_in_repository};
-use proto::model::blob::{FileKind, path_text};
+use proto::model::blob::FileKind;
 use proto::version::is_within;
 
-use super::Merge;
-use crate::fetch::place::is_directory;
+use crate::{Directory, Merger};
 
 /// The paths whose files do not get their own names, with their other names. `None`: they are not fetched.
 #[derive(Default)]
-pub(super) struct Detours(BTreeMap<String, Option<String>>);
+pub(crate) struct Detours(BTreeMap<String, Option<String>>);
 
 impl Detours {
     /// Where the job's `path` belongs in the user's directory.
-    pub(super) fn path_of(&self, path: &str) -> Option<String> {
+    pub(crate) fn path_of(&self, path: &str) -> Option<String> {
         match ancestors(path).chain([path]).find_map(|above| self.0.get_key_value(above)) {
             Some((above, other)) => other.as_ref().map(|other| format!("{other}{}", &path[above.len()..])),
             None => Some(path.to_owned()),
         }
     }
+}
 
-    fn add(&mut self, merge: &mut Merge, path: &str) {
-        let other = merge.other_name(path);
-        merge.note(path, &format!("has the files of another run and stays; the job's version is {other}"));
-        self.0.insert(path.to_owned(), Some(other));
+impl<D: Directory> Merger<D> {
+    fn add_detour(&mut self, detours: &mut Detours, path: &str) {
+        let other = self.other_name(path);
+        self.note_conflict(path, &format!("has the files of another run and stays; the job's version is {other}"));
+        detours.0.insert(path.to_owned(), Some(other));
     }
 
     /// For a declared path that has the result of a later job.
-    pub(super) fn add_superseded(&mut self, merge: &mut Merge, path: &str) {
-        if merge.is_requested {
-            self.add(merge, path);
+    pub(crate) fn add_superseded(&mut self, detours: &mut Detours, path: &str) {
+        if self.is_requested {
+            self.add_detour(detours, path);
         } else {
-            merge.overlaps.superseded.push(path.to_owned());
-            self.0.insert(path.to_owned(), None);
+            self.overlaps.superseded.push(path.to_owned());
+            detours.0.insert(path.to_owned(), None);
         }
     }
-}
 
-impl Merge {
     fn other_name(&self, path: &str) -> String {
         format!("{path}.fnode-{}", self.tag)
     }
 
     /// The units that go beside their places.
-    pub(super) fn detours(&mut self, made: &Manifest) -> Detours {
+    pub(crate) fn detours(&mut self, made: &Manifest) -> Detours {
         self.detours_if(made, |merge, unit| merge.look_at(unit, made).is_taken())
     }
 
     /// For a part of the job's files. A named file gets its name, unless another run has taken the same number.
-    pub(super) fn detours_of_named(&mut self, made: &Manifest) -> Detours {
-        // Elsewhere, the first files of this job may have come without a record.
-        let is_submitted = self.is_submitted_directory();
+    pub(crate) fn detours_of_named(&mut self, made: &Manifest) -> Detours {
         self.detours_if(made, |merge, unit| {
-            let is_of_other = |dir: &&str| {
-                (is_submitted || merge.results_of_others(dir).next().is_some()) && merge.has_foreign_file(dir, made)
-            };
-            unit.numbered.iter().any(is_of_other)
+            unit.numbered.iter().any(|dir| {
+                // Elsewhere, the first files of this job may have come without a record.
+                merge.has_foreign_file(dir, made)
+                    && (merge.results_of_others(dir).next().is_some() || merge.is_submitted_directory())
+            })
         })
     }
 
@@ -74,10 +69,9 @@ impl Merge {
             if is_declared || is_in_repository(unit.path) || self.obstacle(unit.path).is_some() {
                 continue;
             }
-            let place = self.place(unit.path);
-            let has_begun = is_directory(&self.place(&self.other_name(unit.path)));
-            if is_directory(&place) && (has_begun || is_taken(self, &unit)) {
-                detours.add(self, unit.path);
+            if self.is_directory(unit.path) && (self.is_directory(&self.other_name(unit.path)) || is_taken(self, &unit))
+            {
+                self.add_detour(&mut detours, unit.path);
             }
         }
         detours
@@ -110,21 +104,17 @@ impl Merge {
     }
 
     /// The files in a directory that were fetched from other jobs.
-    fn results_of_others<'a>(&'a self, dir: &str) -> impl Iterator<Item = &'a String> + use<'a> {
+    fn results_of_others<'a>(&'a self, dir: &str) -> impl Iterator<Item = &'a String> + use<'a, D> {
         let others = self.record.below(dir).filter(|(_, file)| file.job != self.tag);
-        others.map(|(path, _)| path).filter(|path| self.place(path).is_file())
+        others.map(|(path, _)| path).filter(|path| self.is_file(path))
     }
 
     /// Whether `path` is or has a file that is not from this job.
     fn has_foreign_file(&self, path: &str, made: &Manifest) -> bool {
-        let place = self.place(path);
-        if is_directory(&place) && place.join(FETCHED_MARK).is_file() {
-            return false;
-        }
-        if is_directory(&place) {
-            let mut names =
-                fs::read_dir(place).into_iter().flatten().flatten().map(|it| path_text(Path::new(&it.file_name())));
-            return names.any(|name| self.has_foreign_file(&format!("{path}/{name}"), made));
+        if self.is_directory(path) {
+            let names = self.directory.names(path, usize::MAX).unwrap_or_default();
+            return !names.iter().any(|name| name == FETCHED_MARK)
+                && names.iter().any(|name| self.has_foreign_file(&format!("{path}/{name}"), made));
         }
         let own = made.get(path).map(|file| &file.kind);
         let local = self.local(path, own);
@@ -132,23 +122,10 @@ impl Merge {
     }
 
     /// Whether `path` is or has a file that was fetched from a later job.
-    pub(super) fn has_later_result(&self, path: &str) -> bool {
+    pub(crate) fn has_later_result(&self, path: &str) -> bool {
         let is_later = |path: &str| self.local(path, None).writer() == Some(EntryWriter::LaterJob);
         let mut below = self.record.below(path).filter(|(_, file)| file.order > self.order);
         self.record.get(path).is_some_and(|file| file.order > self.order && is_later(path))
             || below.any(|(path, _)| is_later(path))
-    }
-
-    /// Puts the job's file `path` at `other`, in a unit that has another name.
-    pub(super) fn put_in_unit(
-        &mut self,
-        path: &str,
-        other: &str,
-        made: &FileKind,
-        new: &Path,
-        all: &Manifest,
-    ) -> io::Result<()> {
-        self.provide(path, made, new)?;
-        self.put(other, made, new, all)
     }
 }
