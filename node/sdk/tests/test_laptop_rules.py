@@ -11,7 +11,7 @@ from unittest import mock
 from node.sdk.tests import support
 
 from foundations import _client, _home, _system
-from foundations._errors import ConfigurationError, DaemonError, NoDaemonError, SubmissionError
+from foundations._errors import ConfigurationError, DaemonError, NoDaemonError
 from foundations._laptop import cli, download_files, listing, login, slips, submit, text, transport
 
 PIN = "3f" * 32
@@ -110,14 +110,6 @@ class Windows(support.Case):
         expected = ["--env", "SEED", '--params={"a":\n1}', "--checkpoint=out/last", "--", "--env", "X"]
         self.assertEqual(submit.with_local_values(given), expected)
         self.assertRaisesRegex(ConfigurationError, "missing", submit.with_local_values, ["--params", "missing.json"])
-
-    def test_the_content_decides_what_is_executable(self):
-        self.write("p/run", "#!/bin/sh\n")
-        os.chmod(self.write("p/data.txt", "1"), 0o777)
-        found = {path: entry.executable for path, entry in listing.list_bundle(self.path("p")).items()}
-        self.assertEqual(found, {"run": True, "data.txt": False})
-        os.symlink(self.dir, "p/outside")
-        self.assertRaisesRegex(SubmissionError, "which no node has", listing.list_bundle, self.path("p"))
 
     def test_files_get_names_that_windows_allows(self):
         warnings = []

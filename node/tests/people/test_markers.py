@@ -273,9 +273,8 @@ class Markers(unittest.TestCase):
         self.attempt("POST", API + "/blob-reads", {"contents": [*self.hashes, *self.bundles]})
         forged = []
         for content, file in self.hashes.items():
-            listed = {"path": "taken", "kind": "file", "content": content, "size_bytes": file["size_bytes"]}
-            listed.update(target="", executable=False)
-            answer = json.loads(self.attempt("POST", API + "/laptop/bundles", {"files": [listed]})[1])
+            listing = {"entries": [{"path": "taken", "content": content, "size": file["size_bytes"]}]}
+            answer = json.loads(self.attempt("POST", API + "/laptop/bundles", {"listing": listing})[1])
             self.assertEqual(answer["missing"], [content])
             forged.append(answer["manifest"])
         for bundle in *forged, *self.bundles:

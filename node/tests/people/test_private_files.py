@@ -125,13 +125,13 @@ class PrivateFiles(unittest.TestCase):
         self.submit(self.ada, "--cpus=0.1", "--", "sh", "-c", "$FNODE_BIN submit src --name child --wait -- true")
         self.assertEqual(self.listed(self.bob, self.ada.json("job", "show", "child")["id"]), ["main.sh"])
 
-    def test_a_linked_file_is_as_private_as_at_its_own_place(self):
+    def test_a_file_that_a_link_brings_in_is_private(self):
         self.ada.write(".kaggle/kaggle.json", "a key").parent.chmod(0o700)
         self.ada.write("other/.gitignore", "key\n")
         for target in ".kaggle/kaggle.json", "other/key", "other/notes":
             (self.project / target.partition("/")[2]).symlink_to("../" + target)
             self.ada.write(target, "some text")
-        self.assertEqual(self.listed(self.bob, self.train(self.ada)), [".gitignore", "count", "notes", "train.sh"])
+        self.assertEqual(self.listed(self.bob, self.train(self.ada)), [".gitignore", "count", "train.sh"])
 
     def test_a_pattern_with_an_exclamation_mark_wins_in_any_order(self):
         self.ada.write("vision/fnode.toml", 'shared = ["!.env", "!*.sh", "*"]\n')

@@ -389,7 +389,8 @@ class Bundles(Lab):
         self.assertEqual(theirs.returncode, 0, theirs.stderr)
         client, other = _client.Client(self.link), json.loads(theirs.stdout)["id"]
         files = [client.request("GET", f"/jobs/{one}/bundle")["files"] for one in (job, other)]
-        self.assertEqual(*files)
+        # The other job belongs to another user, so its list lacks the private files. The ids of the bundles cover them.
+        self.assertEqual([file for file in files[1] if file not in files[0]], [])
         self.assertEqual(
             *([client.job(one).get(name) for name in ("bundle", "checkout", "environment")] for one in (job, other))
         )
@@ -476,18 +477,25 @@ class Bundles(Lab):
         os.mkfifo("pipe/a")
         for directory in [*map(str, range(index + 1)), "notepad", "pipe", "missing", "notepad/.fnodeignore.txt"]:
             self.assertIsNone(self.assert_same(directory), directory)
-        self.write("many/a", "")
-        with mock.patch.object(listing, "FILES_MAX", 0):
-            self.assertRaisesRegex(
-                FoundationsError, "contains more than 0 files", listing.list_bundle, self.path("many")
-            )
+        with self.assertRaisesRegex(RefusedError, "contains more than 100000 files"):
+            _client.Client(self.link).request("POST", "/laptop/levels", {"files": ["a"], "count": 100_000})
+
+    def test_on_windows_the_content_decides_what_is_executable(self):
+        self.write("p/run", "#!/bin/sh\n")
+        os.chmod(self.write("p/data.txt", "1"), 0o777)
+        arguments = _client.Client(self.link), self.path("p")
+        with mock.patch.object(listing._system, "IS_POSIX", False):
+            found = {path: entry.executable for path, entry in listing.list_bundle(*arguments).items()}
+            self.assertEqual(found, {"run": True, "data.txt": False})
+            os.symlink(self.dir, "p/outside")
+            self.assertRaisesRegex(FoundationsError, "which no node has", listing.list_bundle, *arguments)
 
     def test_files_are_sent_once_unless_they_change(self):
         for index in range(4200):
             self.write(f"p/{index}", str(index))
 
         def sent():
-            return upload.send_bundle(self.link, listing.list_bundle(self.path("p")))[1]
+            return upload.send_bundle(self.link, listing.list_bundle(_client.Client(self.link), self.path("p")), {})[1]
 
         with mock.patch.object(upload, "_SETTLED_S", -1):
             self.assertEqual((sent(), sent()), (15690, 0))

@@ -232,7 +232,7 @@ class Experiments(NodesCase):
         done = self.fnode("job", "diff", self.finished("edited", "--", "true"))
         self.assertEqual(done.returncode, 1)
         self.assertIn("lacks the changes of a.ipynb, b.bin, which were too large", done.stderr)
-        code = "from foundations._laptop import checkout as c; print(*c.add_checkout('.', dict.fromkeys(sys.argv[1:], c.Entry.of_text('')))['diff'].values())"
+        code = "from foundations._laptop import checkout as c; print(*c.add_checkout(None, '.', dict.fromkeys(sys.argv[1:], c.Entry.of_text('')))[0]['diff'].values())"
         variables = {"PYTHONPATH": str(SDK), "PATH": os.environ["PATH"], "FOUNDATIONS_COMMAND_LINE": "True"}
         of_laptop = subprocess.check_output(
             [sys.executable, "-Bc", "import sys; " + code, *files], cwd=self.project, env=variables, text=True

@@ -17,9 +17,9 @@ from importlib.util import resolve_name
 from types import ModuleType
 from typing import Any, Dict, Iterable, List, Optional, Set, Tuple
 
-from .. import _console
+from .. import _client, _console
 from .._cache.code import packages
-from .._laptop import ignore
+from .._laptop import listing
 from . import script
 from .source import Chain, Source, Statement, parse
 
@@ -66,13 +66,7 @@ class Project:
         return path[len(self.directory) + 1 :].replace(os.sep, "/") if is_inside else None
 
     def _is_ignored(self, path: str) -> bool:
-        rules, prefix = [], ""
-        for name in path.split("/"):
-            rules.append(ignore.read(self.directory, prefix))
-            if ignore.excludes(rules, prefix + name, prefix + name != path):
-                return True
-            prefix += name + "/"
-        return False
+        return not listing.not_ignored(_client.default(), self.directory, [path])
 
     def has(self, module: Any) -> bool:
         """Whether the module with this name is the user's own code."""

@@ -9,10 +9,7 @@ import re
 from typing import Iterator, Sequence
 
 from .. import _system
-from . import private_files, text
 from .listing import Entry
-
-_LARGE_BYTES = 100 << 20
 
 
 def for_linux(command: Sequence[str], root: str, entries: dict[str, Entry]) -> list[str]:
@@ -56,28 +53,3 @@ def about_command(command: Sequence[str], entries: dict[str, Entry]) -> Iterator
             if file.readline(4096).endswith(b"\r\n"):
                 remedy = "save it with LF, and keep that with `* text=auto eol=lf` in .gitattributes"
                 yield f"{word} has Windows line ends, which Linux does not run; {remedy}"
-
-
-def about_files(root: str, entries: dict[str, Entry], data: Sequence[str]) -> Iterator[str]:
-    """`data` are the paths that the job requires on its node."""
-
-    def is_required(target: str) -> bool:
-        return any(posixpath.commonpath([target, path]) in (target, path.rstrip("/")) for path in data)
-
-    links = [path for path, entry in entries.items() if entry.target.startswith("/") and not is_required(entry.target)]
-    # W&B links its own log into the directory of each run.
-    links = [path for path in links if not path.endswith("/logs/debug-core.log")]
-    if links:
-        remedy = f"to run only on nodes that have it, add --data {entries[links[0]].target}"
-        yield f"the target of {text.listed(links)} is not copied; {remedy}"
-    git = private_files.GitPatterns(root)
-    sizes: dict[str, int] = {}
-    for path, entry in entries.items() if sum(it.size for it in entries.values()) >= _LARGE_BYTES else ():
-        part = git.ignored_part(path)
-        if part:
-            part = (posixpath.dirname(path) or path) if part == path else part
-            sizes[part] = sizes.get(part, 0) + entry.size
-    large = [f"{part} ({text.size_text(size)})" for part, size in sorted(sizes.items()) if size >= _LARGE_BYTES]
-    if large:
-        remedy = "leave out what it does not need with .fnodeignore"
-        yield f"git ignores {text.listed(large)}, but the job gets a copy; {remedy}"

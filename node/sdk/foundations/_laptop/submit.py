@@ -10,7 +10,7 @@ from typing import Any, Sequence
 from .. import _client, _console, _project, _shell
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, desk, fetched, hub, listing, plans, slips, text, upload
+from . import checkout, desk, fetched, hub, listing, plans, private_files, slips, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -36,6 +36,7 @@ class Submission:
         body["umask"] = desk.umask()
         self._directory, self._copies = directory, Copies()
         self._entries: dict[str, Entry] = {}
+        self._facts: dict[str, Any] = {}
         self.bundle: dict[str, Any] | None = None
         self.sent_bytes = 0
         self._destination: tuple[str, str, str | None] = ("", "", None)
@@ -56,22 +57,19 @@ class Submission:
         if self.plan["params_file"]:
             _write_parameters(root, self.plan["params_file"])
         if not self.plan["no_bundle"]:
-            self._entries = listing.list_bundle(root, may_be_empty=self._body.get("is_run", False))
+            if self.plan["git"] and not os.path.isdir(os.path.join(root, ".git")):
+                raise ConfigurationError(f"--git finds no directory .git in {root}; submit the top of a clone")
+            self._entries = self._transport.repeat(lambda: listing.list_bundle(self._client, root, self.plan["git"]))
             self._add_copies(root)
         self.plan = self._ask(self._say)
         request = self.plan["request"]
         request["command"] = slips.for_linux(request["command"], root, self._entries)
         for warning in slips.about_command(request["command"], self._entries):
             self._say("warning: " + warning)
-        for warning in slips.about_files(root, self._entries, request["data"]):
-            self._say("warning: " + warning)
-        if self._entries:
-            for warning in desk.warnings(request):
-                self._say("warning: " + warning)
-            request["checkout"] = checkout.add_checkout(root, self._entries)
+        if not self.plan["no_bundle"]:
+            request["checkout"], changed = checkout.add_checkout(self._client, root, self._entries)
+            self._facts = private_files.facts(root, self._entries, changed)
             desk.add_order_of_times(request, self._entries)
-            if self.plan.get("git"):
-                desk.add_repository(root, self._entries)
         source = self._source(root)
         is_unrelated = source == "option" and self.plan["no_bundle"]
         self._destination = (request["project"], source, None if is_unrelated else root)
@@ -79,7 +77,7 @@ class Submission:
         with _project.storing(*self._destination):
             hub.provide(self._client, request, self._say)
             self._transport.repeat(lambda: self._complete(root))
-        self._transport.senders[request["bundle"][:10]] = lambda: upload.send_bundle(self._transport, self._entries)
+        self._transport.senders[request["bundle"][:10]] = self._send_files
         return request
 
     def submit(self) -> dict[str, Any]:
@@ -172,7 +170,9 @@ class Submission:
             pass
         if self.plan["no_bundle"]:
             return
-        self.bundle, sent = upload.send_bundle(self._transport, self._entries)
+        self.bundle, sent = upload.send_bundle(
+            self._transport, self._entries, self._facts, self._body.get("is_run", False)
+        )
         self.sent_bytes += sent
         request["bundle"] = self.bundle["manifest"]
         if request["environment"]:

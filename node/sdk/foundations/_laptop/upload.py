@@ -63,9 +63,13 @@ class Memory:
                 self._database.executemany("REPLACE INTO known VALUES (?, ?)", self._new.items())
 
 
-def send_bundle(transport: HttpsTransport, entries: dict[str, Entry]) -> tuple[dict[str, Any], int]:
-    """Makes the node have the bundle, and sets the content ids. Returns its ``BundleResponse`` and the bytes sent."""
-    listing.add_private_list(entries)
+def send_bundle(
+    transport: HttpsTransport, entries: dict[str, Entry], facts: dict[str, Any], may_be_empty: bool = False
+) -> tuple[dict[str, Any], int]:
+    """Makes the node have the bundle, and sets the content ids. Returns its ``BundleResponse`` and the bytes sent.
+
+    `facts` are the other fields of the ``Listing``.
+    """
     with contextlib.closing(Memory(transport.login.cluster)) as memory:
         files = [(_digest(entry, memory), entry) for entry in entries.values() if entry.kind == "file"]
         distinct = dict(files)
@@ -78,7 +82,8 @@ def send_bundle(transport: HttpsTransport, entries: dict[str, Entry]) -> tuple[d
                 sent += distinct[digest].size
             for digest, entry in files:
                 entry.content = memory.get(digest)
-            body = {"files": [_described(path, entry) for path, entry in entries.items()]}
+            listed = dict(facts, entries=[entry.described(path) for path, entry in entries.items()])
+            body = {"listing": listed, "may_be_empty": may_be_empty}
             answer = _client.Client(transport).request("POST", "/laptop/bundles", body)
             missing = set(answer["missing"])
             if not missing:
@@ -107,17 +112,6 @@ def send_files(transport: HttpsTransport, files: Sequence[Entry], digests: Seque
                 count += 1
     if count:
         yield from transport.upload("/blobs", [bytes(batch)], len(batch))["contents"]
-
-
-def known_content(cluster: str, path: str) -> str:
-    """The content id of a file, if this machine has ever sent such a file."""
-    with contextlib.closing(Memory(cluster)) as memory:
-        return memory.get(_digest(Entry("file", path), memory))
-
-
-def _described(path: str, entry: Entry) -> dict[str, Any]:
-    names = {"path": listing.to_manifest(path), "target": listing.to_manifest(entry.target)}
-    return dict(names, kind=entry.kind, content=entry.content, size_bytes=entry.size, executable=entry.executable)
 
 
 @contextlib.contextmanager

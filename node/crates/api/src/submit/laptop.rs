@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::SubmitRequest;
-use crate::blob::OutputFile;
 
 /// The nodes that have a TLS port for the lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -29,14 +28,6 @@ pub struct LabPort {
     pub url: String,
     /// SHA-256 of the certificate, as browsers show it.
     pub fingerprint: String,
-}
-
-/// The files of a bundle.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct BundleListing {
-    /// Files, links and empty directories, in any order.
-    pub files: Vec<OutputFile>,
 }
 
 /// A request that the Python package would give to the program `fnode`. The node answers it from copies of the files.

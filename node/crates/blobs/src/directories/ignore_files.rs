@@ -16,9 +16,8 @@ pub(super) const IGNORE_FILE: &str = ".fnodeignore";
 pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
     let path = directory.join(IGNORE_FILE);
     if path.symlink_metadata().is_err() {
-        let of_notepad = path.with_extension("txt");
-        if of_notepad.is_file() {
-            return Err(PackError::IgnoreFile { path: of_notepad, reason: format!("rename it to {IGNORE_FILE}") });
+        if path.with_extension("txt").is_file() {
+            return Err(saved_by_notepad(directory));
         }
         return Ok(Gitignore::empty());
     }
@@ -28,17 +27,28 @@ pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
         return Err(refuse("it is not a file, or links to none; correct or remove it".to_owned()));
     }
     let bytes = std::fs::read(&path).map_err(|error| refuse(format!("{error}; change its permissions")))?;
+    parse(directory, &proto::text::decode(&bytes).map_err(refuse)?, Path::exists)
+}
+
+pub(super) fn saved_by_notepad(directory: &Path) -> PackError {
+    let path = directory.join(IGNORE_FILE).with_extension("txt");
+    PackError::IgnoreFile { path, reason: format!("rename it to {IGNORE_FILE}") }
+}
+
+/// `exists` looks at the disk that has `directory`.
+pub(super) fn parse(directory: &Path, text: &str, exists: fn(&Path) -> bool) -> Result<Gitignore, PackError> {
+    let refuse = |reason: String| PackError::IgnoreFile { path: directory.join(IGNORE_FILE), reason };
     let mut patterns = GitignoreBuilder::new(directory);
     let invalid = |place: String, error| refuse(format!("{place}{error}; {IGNORE_FILE} uses the syntax of .gitignore"));
-    for (index, line) in proto::text::decode(&bytes).map_err(refuse)?.lines().enumerate() {
-        let pattern = as_meant(line, directory).map_err(|why| refuse(format!("line {}: {why}", index + 1)))?;
+    for (index, line) in text.lines().enumerate() {
+        let pattern = as_meant(line, directory, exists).map_err(|why| refuse(format!("line {}: {why}", index + 1)))?;
         patterns.add_line(None, &pattern).map_err(|error| invalid(format!("line {}: ", index + 1), error))?;
     }
     patterns.build().map_err(|error| invalid(String::new(), error))
 }
 
 /// A line in the syntax of git, for which `./data` and `data # large` would match nothing.
-fn as_meant(line: &str, directory: &Path) -> Result<String, &'static str> {
+fn as_meant(line: &str, directory: &Path, exists: fn(&Path) -> bool) -> Result<String, &'static str> {
     if line.trim_start().starts_with('#') {
         return Ok(String::new());
     }
@@ -51,7 +61,9 @@ fn as_meant(line: &str, directory: &Path) -> Result<String, &'static str> {
     let (sign, path) = pattern.split_at(pattern.starts_with('!').into());
     if is_of_windows(pattern) {
         Err("this pattern would match nothing; write / between directories, and no quotes")
-    } else if ["../", "~/", "$HOME/"].iter().any(|start| path.starts_with(start)) || is_absolute_in(path, directory) {
+    } else if ["../", "~/", "$HOME/"].iter().any(|start| path.starts_with(start))
+        || is_absolute_in(path, directory, exists)
+    {
         Err("this pattern would match nothing; name only paths below this file, and begin them there")
     } else if !path.trim().is_empty()
         && (path.starts_with([' ', '\t']) || ["//", ", ", "/# ", " *.", ";*"].iter().any(|slip| path.contains(slip)))
@@ -63,10 +75,10 @@ fn as_meant(line: &str, directory: &Path) -> Result<String, &'static str> {
 }
 
 /// Whether a pattern begins with the whole path of its `directory`. Git reads `/data/x` in `/data` as `/data/data/x`.
-fn is_absolute_in(pattern: &str, directory: &Path) -> bool {
+fn is_absolute_in(pattern: &str, directory: &Path, exists: fn(&Path) -> bool) -> bool {
     let Ok(whole) = std::path::absolute(directory) else { return false };
     let as_git_reads = directory.join(whole.strip_prefix("/").unwrap_or(&whole));
-    Path::new(pattern).starts_with(&whole) && whole.components().count() > 2 && !as_git_reads.exists()
+    Path::new(pattern).starts_with(&whole) && whole.components().count() > 2 && !exists(&as_git_reads)
 }
 
 /// Whether a pattern has backslashes between directories, or the quotes that `echo` of Windows writes.
@@ -77,8 +89,8 @@ fn is_of_windows(line: &str) -> bool {
 }
 
 /// Whether the patterns of the directories above `path` exclude it. The innermost directory is the last, and decides.
-pub(super) fn excludes(above: &[Gitignore], path: &Path, is_dir: bool) -> bool {
-    let mut matches = above.iter().rev().map(|patterns| patterns.matched(path, is_dir));
+pub(super) fn excludes<'a>(above: impl DoubleEndedIterator<Item = &'a Gitignore>, path: &Path, is_dir: bool) -> bool {
+    let mut matches = above.rev().map(|patterns| patterns.matched(path, is_dir));
     matches!(matches.find(|found| !found.is_none()), Some(Match::Ignore(_)))
 }
 
@@ -90,7 +102,7 @@ pub fn is_ignored(root: &Path, path: &str) -> bool {
         let Ok(patterns) = read(&place) else { return true };
         above.push(patterns);
         place.push(name);
-        if excludes(&above, &place, names.peek().is_some()) {
+        if excludes(above.iter(), &place, names.peek().is_some()) {
             return true;
         }
     }

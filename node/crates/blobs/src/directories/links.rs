@@ -48,15 +48,11 @@ fn list_within(
         };
         let (link, path) = (entry.file(root), entry.path);
         let to = destination(&link, &os_path(&target));
-        if let Ok(inside) = to.strip_prefix(root) {
-            let target = relative_target(&path, &path_text(inside));
+        let (inside, meta) = (to.strip_prefix(root).ok().map(path_text), fs::metadata(&link));
+        let leads_to_file = meta.as_ref().is_ok_and(fs::Metadata::is_file);
+        let kept = target_in_bundle(&path, &target, &path_text(&to), inside.as_deref(), leads_to_file);
+        if let Some(target) = kept.filter(|_| inside.is_some() || outside == OutsideLinks::Kept) {
             found.push(WalkedEntry::new(path, WalkedKind::Link(target)));
-            continue;
-        }
-        let meta = fs::metadata(&link);
-        let is_absolute = target.starts_with('/');
-        if outside == OutsideLinks::Kept && (is_absolute || !meta.as_ref().is_ok_and(fs::Metadata::is_file)) {
-            found.push(WalkedEntry::new(path, WalkedKind::Link(if is_absolute { target } else { path_text(&to) })));
             continue;
         }
         let broken = |problem| PackError::Link { path: link.clone(), target: target.clone(), problem };
@@ -77,6 +73,23 @@ fn list_within(
         }
     }
     Ok(found)
+}
+
+/// The target that the link at `path` gets in a bundle. `None` if the bundle has the file itself. `destination` is the
+/// absolute path that `target` names, and `inside` the same below the root if it is there.
+pub(super) fn target_in_bundle(
+    path: &str,
+    target: &str,
+    destination: &str,
+    inside: Option<&str>,
+    leads_to_file: bool,
+) -> Option<String> {
+    match inside {
+        _ if stays_inside(path, target) => Some(target.to_owned()),
+        Some(inside) => Some(relative_target(path, inside)),
+        None if target.starts_with('/') => Some(target.to_owned()),
+        None => (!leads_to_file).then(|| destination.to_owned()),
+    }
 }
 
 /// The absolute path that `link` names. Only its last part may be a link, and it need not exist.

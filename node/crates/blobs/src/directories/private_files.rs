@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use ignore::gitignore::Gitignore;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles, has_git_login, is_closed, is_git_config, is_usual_mode};
-use proto::model::blob::{FileKind, os_path, path_text};
+use proto::model::blob::{FileKind, os_path};
 use proto::model::codec;
 use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
@@ -29,12 +29,12 @@ pub struct DiskPrivacy {
 
 /// The part of a [`WalkedEntry`] that [`DiskPrivacy`] needs. Another thread can have it while the files are hashed.
 pub(super) struct ListedPath {
-    path: String,
-    is_directory: bool,
+    pub(super) path: String,
+    pub(super) is_directory: bool,
     /// Only a file has it.
-    mode: Option<u32>,
-    /// The file to which a link has led.
-    source: Option<PathBuf>,
+    pub(super) mode: Option<u32>,
+    /// Whether a link has brought this file in from outside.
+    pub(super) is_linked: bool,
 }
 
 impl From<&WalkedEntry> for ListedPath {
@@ -44,7 +44,7 @@ impl From<&WalkedEntry> for ListedPath {
             path: entry.path.clone(),
             is_directory: matches!(entry.kind, WalkedKind::EmptyDirectory),
             mode,
-            source: entry.source.clone(),
+            is_linked: entry.source.is_some(),
         }
     }
 }
@@ -53,6 +53,18 @@ impl DiskPrivacy {
     /// `root` must be canonical.
     pub(super) fn read(root: &Path, user: &GitVariables, entries: &[ListedPath]) -> Self {
         let ignored = git_ignored::on_disk(root, user, entries.iter().map(|it| (it.path.as_str(), it.is_directory)));
+        // A directory that has just gone counts as closed.
+        let mode_of = |path: &str| root.join(os_path(path)).metadata().map_or(0o700, |meta| meta.mode() & 0o777);
+        Self::of(entries, ignored, mode_of, user.is_home(root))
+    }
+
+    /// `mode_of` has the permissions of each directory. `is_home` is set for the whole home of a user.
+    pub(super) fn of(
+        entries: &[ListedPath],
+        ignored: PrivateFiles,
+        mode_of: impl Fn(&str) -> u32,
+        is_home: bool,
+    ) -> Self {
         let mut found = Self { ignored, ..Self::default() };
         let mut directories = BTreeSet::new();
         for entry in entries {
@@ -65,36 +77,15 @@ impl DiskPrivacy {
             }
         }
         for path in directories {
-            // A directory that has just gone counts as closed.
-            let mode = root.join(os_path(path)).metadata().map_or(0o700, |meta| meta.mode() & 0o777);
-            found.note(path, mode, true);
+            found.note(path, mode_of(path), true);
         }
-        found.note_linked(root, user, entries);
-        if user.is_home(root) {
+        // The user has chosen to submit the directory, but not the places to which its links lead.
+        found.add_private(entries.iter().filter(|entry| entry.is_linked).map(|entry| entry.path.clone()));
+        if is_home {
             let tops = entries.iter().filter_map(|entry| entry.path.split('/').next());
             found.closed.paths.extend(tops.filter(|name| name.starts_with('.')).map(str::to_owned));
         }
         found
-    }
-
-    /// A file that a link has brought in from outside is as private as it is at its own place.
-    fn note_linked(&mut self, root: &Path, user: &GitVariables, entries: &[ListedPath]) {
-        let mut by_directory = BTreeMap::<&Path, Vec<(String, &str)>>::new();
-        for entry in entries {
-            if let Some(source) = &entry.source
-                && let Some((directory, name)) = source.parent().zip(source.file_name())
-            {
-                by_directory.entry(directory).or_default().push((path_text(Path::new(name)), &entry.path));
-            }
-        }
-        for (directory, files) in by_directory {
-            let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-            let mut apart = directory.ancestors().take_while(|above| !root.starts_with(above));
-            let is_hidden = apart.any(|above| above.metadata().is_ok_and(|meta| is_closed(meta.mode(), true)));
-            let ignored = git_ignored::on_disk(&directory, user, files.iter().map(|(name, _)| (name.as_str(), false)));
-            let private = files.iter().filter(|(name, _)| is_hidden || ignored.contains(name));
-            self.closed.paths.extend(private.map(|(_, path)| (*path).to_owned()));
-        }
     }
 
     /// Makes these files private for a reason that the disk does not show.

@@ -310,7 +310,7 @@ fn walker(root: &Path, rules: Rules) -> (WalkBuilder, Patterns) {
         }
         above.truncate(entry.depth());
         let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
-        let is_kept = !(ignore_files::excludes(above, entry.path(), is_dir)
+        let is_kept = !(ignore_files::excludes(above.iter(), entry.path(), is_dir)
             || is_left_out(entry, &above[0])
             || inputs.contains(entry.path()));
         if is_kept && is_dir {
@@ -335,14 +335,17 @@ fn inputs_of_job(root: &Path) -> Option<BTreeSet<PathBuf>> {
 /// Whether the default patterns exclude an entry and no `!pattern` of the user includes it.
 fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
     let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
-    let name = entry.file_name();
-    let by_default = if is_dir {
-        LEFT_OUT.iter().any(|&default| name == default)
-            || [VENV_MARK, FETCHED_MARK].iter().any(|mark| entry.path().join(mark).is_file())
+    let is_marked = if is_dir {
+        [VENV_MARK, FETCHED_MARK].iter().any(|mark| entry.path().join(mark).is_file())
     } else {
-        is_left_out_file(name.as_encoded_bytes()) || is_link_to_input(entry)
+        is_link_to_input(entry)
     };
-    (by_default || is_second_version(&name.to_string_lossy())) && !included.matched(entry.path(), is_dir).is_whitelist()
+    (is_marked || is_left_out_name(&entry.file_name().to_string_lossy(), is_dir))
+        && !included.matched(entry.path(), is_dir).is_whitelist()
+}
+
+pub(super) fn is_left_out_name(name: &str, is_dir: bool) -> bool {
+    is_second_version(name) || if is_dir { LEFT_OUT.contains(&name) } else { is_left_out_file(name.as_bytes()) }
 }
 
 /// Whether a fetch has put this beside a path that was taken, as `model.pt.fnode-0a1b2c3d` or `.env.before-0a1b2c3d`.

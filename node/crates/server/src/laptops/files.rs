@@ -1,19 +1,37 @@
-//! Uploads for clients that cannot compute BLAKE3. They learn the content id of a file when they send it, and remember it.
+//! Makes a bundle of a laptop's directory. The laptop cannot compute BLAKE3, so it learns the content id of a file when it
+//! sends it, and remembers it.
 
-use api::blob::{BlobResponse, BundleResponse, OutputFile, OutputKind};
+use api::blob::{BlobResponse, BundleResponse};
 use api::error::ErrorBody;
-use api::submit::laptop::BundleListing;
 use axum::Json;
 use axum::body::Body;
+use blobs::PackError;
+use blobs::laptop::{Choice, Level, Listing};
 use daemon::NodeHandle;
+use proto::directory::ORDER_FILE;
+use proto::directory::private::PRIVATE_FILE;
 use proto::model::blob::FileKind;
+use proto::model::codec;
+use proto::reuse::DIFF_FILE;
 use proto::{Manifest, ManifestFile};
+use serde::Deserialize;
 
-use crate::error::{ApiResult, Raw, ValidJson};
+use crate::auth::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Raw, ValidJson};
 use crate::transfer::receive;
 
-/// A larger size is a mistake, and the sum of such sizes could overflow.
-const SIZE_MAX: u64 = 1 << 42;
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BundleRequest {
+    listing: Listing,
+    /// The files of a run come back, so it needs a directory even if that is empty.
+    #[serde(default)]
+    may_be_empty: bool,
+}
+
+pub(super) async fn level(ValidJson(level): ValidJson<Level>) -> ApiResult<Choice> {
+    blocking(move || blobs::laptop::choose(&level).map(Json).map_err(refusal)).await
+}
 
 pub(super) async fn blob(node: NodeHandle, body: Body) -> ApiResult<BlobResponse> {
     let (content, size_bytes) = receive(&node, body, None).await?;
@@ -22,25 +40,40 @@ pub(super) async fn blob(node: NodeHandle, body: Body) -> ApiResult<BlobResponse
 
 pub(super) async fn bundle(
     node: NodeHandle,
-    ValidJson(listing): ValidJson<BundleListing>,
+    ValidJson(request): ValidJson<BundleRequest>,
 ) -> ApiResult<BundleResponse> {
-    let mut files = listing.files.into_iter().map(manifest_file).collect::<Result<Vec<_>, _>>()?;
-    files.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-    let manifest = proto::model::codec::encode(&Manifest { files, removed: Vec::new() });
-    crate::handlers::blobs::bundle(node, Raw(manifest.into())).await
+    let DescribedFiles { mut files, described } = blocking(move || describe(&request)).await?;
+    for (path, text) in described {
+        let (content, size) = receive(&node, Body::from(text), None).await?;
+        let file = ManifestFile { path: path.to_owned(), kind: FileKind::File { content, size, executable: false } };
+        files = files.overlaid(&Manifest { files: vec![file], removed: Vec::new() });
+    }
+    crate::handlers::blobs::bundle(node, Raw(codec::encode(&files).into())).await
 }
 
-fn manifest_file(file: OutputFile) -> Result<ManifestFile, ErrorBody> {
-    let kind = match file.kind {
-        OutputKind::File => {
-            let content = file.content.parse().ok().filter(|_| file.size_bytes <= SIZE_MAX).ok_or_else(|| {
-                let message = format!("the content id or the size of {:?} is invalid", file.path);
-                ErrorBody::bad_input(message, "use those from POST /laptop/blobs")
-            })?;
-            FileKind::File { content, size: file.size_bytes, executable: file.executable }
+struct DescribedFiles {
+    files: Manifest,
+    /// The small files that describe the others to the node, with their texts.
+    described: Vec<(&'static str, String)>,
+}
+
+fn describe(request: &BundleRequest) -> Result<DescribedFiles, ApiError> {
+    let BundleRequest { listing, may_be_empty } = request;
+    let files = listing.manifest().ok_or_else(|| {
+        ErrorBody::bad_input("the content id or the size of a file is invalid", "use those from POST /laptop/blobs")
+    })?;
+    listing.check(&files, *may_be_empty).map_err(refusal)?;
+    let mut described = Vec::new();
+    if let Some(mut list) = listing.private_files(&files) {
+        // The order of the times has the names of all files.
+        for (path, is_private) in [(DIFF_FILE, listing.has_changes_in(&list)), (ORDER_FILE, !list.is_empty())] {
+            list.paths.extend((is_private && files.get(path).is_some()).then(|| path.to_owned()));
         }
-        OutputKind::Link => FileKind::Link(file.target),
-        OutputKind::EmptyDirectory => FileKind::EmptyDirectory,
-    };
-    Ok(ManifestFile { path: file.path, kind })
+        described.push((PRIVATE_FILE, codec::to_text(&list)));
+    }
+    Ok(DescribedFiles { files, described })
+}
+
+fn refusal(error: PackError) -> ApiError {
+    ErrorBody::bad_input(error.to_string(), "").into()
 }
