@@ -2,12 +2,11 @@
 
 pub mod appending;
 pub mod private;
+pub mod times;
 pub mod units;
 
 use crate::model::blob::FileKind;
 
-/// A file of a bundle with the paths of the others as JSON, in groups of equal modification times, the oldest first.
-pub const ORDER_FILE: &str = ".fnode.order";
 /// An output with the permissions that a manifest cannot hold, by path, as JSON.
 pub const MODES_FILE: &str = ".fnode.modes";
 /// Marks a folder that a fetch has made. Bundles leave it out.
@@ -23,7 +22,8 @@ const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-re
 /// Whether a file only carries the permissions, the readers or the times of the others. Users get those, and never see the file.
 #[must_use]
 pub fn is_metadata_file(path: &str) -> bool {
-    path == MODES_FILE || path == ORDER_FILE || path == private::PRIVATE_FILE
+    // The last one is in bundles of releases up to 0.6.0.
+    [MODES_FILE, private::PRIVATE_FILE, times::TIMES_FILE, ".fnode.order"].contains(&path)
 }
 
 #[must_use]

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use super::moves::{ancestors, directory_and_name};
 use super::paths::WHOLE;
 use super::saves::role;
+use crate::directory::times::TIMES_FILE;
 use crate::model::blob::{FileKind, Manifest, ManifestFile};
 use crate::model::id::AttemptId;
 use crate::model::job::GroupSpec;
@@ -137,7 +138,8 @@ pub fn without_saves(spec: &GroupSpec, outputs: &Manifest, saved: &Manifest) -> 
     let is_save = |path: &str| {
         spec.options.is_saved(path) || ancestors(path).any(|it| found.as_deref() == Some(it) || it == incomplete)
     };
-    Manifest { files: outputs.files.iter().filter(|file| !is_save(&file.path)).cloned().collect(), removed: Vec::new() }
+    let files = outputs.files.iter().filter(|file| !is_save(&file.path) && file.path != TIMES_FILE);
+    Manifest { files: files.cloned().collect(), removed: Vec::new() }
 }
 
 /// The path at which the outputs of a job get its checkpoint.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::times::TIMES_FILE;
 use crate::model::blob::{Manifest, ManifestFile};
 
 /// The entry of a manifest that has its [`PrivateFiles`] as JSON. It is never unpacked or listed.
@@ -66,10 +67,10 @@ impl PrivateFiles {
         self.paths.iter().flat_map(|path| files.get(path).into_iter().chain(files.below(path)))
     }
 
-    /// `files` without the private entries, and without their list.
+    /// `files` without the private entries, and without the lists that describe them.
     #[must_use]
     pub fn hide(&self, mut files: Manifest) -> Manifest {
-        files.files.retain(|file| file.path != PRIVATE_FILE && !self.contains(&file.path));
+        files.files.retain(|file| ![PRIVATE_FILE, TIMES_FILE].contains(&&*file.path) && !self.contains(&file.path));
         files.removed.retain(|path| !self.contains(path));
         files
     }

@@ -1,10 +1,11 @@
 //! What a job has found out about the files that it was submitted with. If all its observations give the same answers
 //! for other files, the job would do the same with those.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::directory::times::{FileTimes, without_times};
 use crate::model::blob::FileKind;
 use crate::model::codec::encode_body;
 use crate::text::matches_glob;
@@ -55,6 +56,8 @@ enum Answer<'a> {
         place: (usize, usize),
     },
     Entries(BTreeMap<&'a str, Answer<'a>>),
+    /// A directory with its `place`.
+    DatedDirectory((usize, usize)),
 }
 
 /// How the files of a job differ from those of an earlier one.
@@ -75,18 +78,18 @@ pub struct FileDifference {
     pub path: String,
 }
 
-/// The files of a submission, with the order of their modification times if it has one.
+/// The files of a submission, with their modification times if it has them.
 #[derive(Debug, Default)]
 pub struct SubmittedFiles {
     pub manifest: Manifest,
-    ranks: BTreeMap<String, usize>,
+    times: FileTimes,
 }
 
 /// Answers a list of observations in their order.
 struct Answering<'a> {
     files: &'a SubmittedFiles,
-    /// The ranks of the products so far, sorted.
-    products: Vec<usize>,
+    /// The times of the products so far, sorted.
+    products: Vec<i64>,
 }
 
 pub(super) fn result_hash(kind: &FileKind) -> ContentId {
@@ -111,12 +114,17 @@ impl Observation {
 }
 
 impl SubmittedFiles {
-    /// `order` is the content of [`crate::directory::ORDER_FILE`].
     #[must_use]
-    pub fn new(manifest: Manifest, order: Vec<Vec<String>>) -> Self {
-        let groups = order.into_iter().enumerate();
-        let ranks = groups.flat_map(|(rank, group)| group.into_iter().map(move |path| (path, rank))).collect();
-        Self { manifest, ranks }
+    pub fn new(manifest: Manifest, times: FileTimes) -> Self {
+        Self { manifest: without_times(manifest), times }
+    }
+
+    /// For each entry and folder of `files`, the number of earlier times among them. Empty without times.
+    #[must_use]
+    pub fn order_of(&self, files: &Manifest) -> Vec<usize> {
+        let times = self.times.by_path(files);
+        let sorted = Vec::from_iter(BTreeSet::from_iter(times.values()));
+        times.values().map(|time| sorted.partition_point(|other| *other < time)).collect()
     }
 
     #[must_use]
@@ -168,8 +176,8 @@ impl SubmittedFiles {
         }
     }
 
-    fn rank(&self, path: &str) -> usize {
-        self.ranks.get(path).copied().unwrap_or_default()
+    fn time(&self, path: &str) -> i64 {
+        self.times.of_path(&self.manifest, path).unwrap_or_default()
     }
 
     fn kind(&self, path: &str) -> Answer<'_> {
@@ -205,19 +213,24 @@ impl<'a> Answer<'a> {
 }
 
 impl<'a> Answering<'a> {
+    fn place(&self, path: &str) -> (usize, usize) {
+        let time = self.files.time(path);
+        (self.products.partition_point(|&other| other < time), self.products.partition_point(|&other| other <= time))
+    }
+
     fn answer(&mut self, Observation { aspect, path }: &Observation) -> Answer<'a> {
         let files = self.files;
         match (aspect, files.entry(path, matches!(aspect, Aspect::Content | Aspect::Time | Aspect::Below(_)))) {
             (Aspect::Product, _) => {
-                let rank = files.rank(path);
-                self.products.insert(self.products.partition_point(|&other| other < rank), rank);
+                let time = files.time(path);
+                self.products.insert(self.products.partition_point(|&other| other < time), time);
                 Answer::Absent
             }
             (Aspect::Time, Answer::File { is_executable, content, .. }) => {
-                let rank = files.rank(path);
-                let older = self.products.partition_point(|&other| other < rank);
-                let not_newer = self.products.partition_point(|&other| other <= rank);
-                Answer::File { is_executable, content, place: (older, not_newer) }
+                Answer::File { is_executable, content, place: self.place(path) }
+            }
+            (Aspect::Time, Answer::Directory) if files.times.of_path(&files.manifest, path).is_some() => {
+                Answer::DatedDirectory(self.place(path))
             }
             (Aspect::Overwritten, Answer::File { is_executable: false, .. })
             | (Aspect::Directory, Answer::Directory) => Answer::Absent,
@@ -260,9 +273,12 @@ pub(super) mod tests {
             _ => ManifestFile { path: word.trim_end_matches('/').to_owned(), kind: FileKind::EmptyDirectory },
         };
         let mut files: Vec<_> = words.split_whitespace().map(entry).collect();
-        let order = files.iter().map(|file| vec![file.path.clone()]).collect();
+        let order = Vec::from_iter(files.iter().map(|file| file.path.clone()));
         files.sort_by(|one, other| one.path.cmp(&other.path));
-        SubmittedFiles::new(Manifest { files, removed: Vec::new() }, order)
+        let files = Manifest { files, removed: Vec::new() };
+        let times =
+            FileTimes::describe(&files, |path| order.iter().position(|it| it.starts_with(path)).map(|at| at as i64));
+        SubmittedFiles::new(files, times)
     }
 
     fn differences(observations: &[Observation], then: &str, now: &str) -> Vec<(DifferenceKind, String)> {
@@ -309,6 +325,12 @@ pub(super) mod tests {
     fn a_listing_of_the_top_lacks_what_fnode_adds() {
         assert_eq!(differences(&[Observation::listing("")], "a=1", "a=1 .fnode.diff=1"), []);
         assert_eq!(differences(&[Observation::listing("")], "a=1", "a=1 b=1"), [(DifferenceKind::Listed, "b".into())]);
+    }
+
+    #[test]
+    fn the_order_of_directories_counts_like_that_of_files() {
+        let all = [Observation::new(Aspect::Product, "a"), Observation::new(Aspect::Time, "b")];
+        assert_eq!(differences(&all, "a/x=1 b/x=1", "b/x=1 a/x=1"), [(DifferenceKind::Time, "b".into())]);
     }
 
     #[test]

@@ -278,6 +278,16 @@ impl<'a> Trace<'a> {
         self.of_absent = kept;
     }
 
+    /// For code that names times. It may compare those of files that it also reads, and those of directories.
+    pub fn compare_all_times(&mut self) {
+        let is_folder = |path: &&String| !self.files.manifest.below(path).is_empty();
+        let kinds = self.of_present.iter().filter(|it| it.aspect == Aspect::Kind).map(|it| &it.path);
+        let folders = Vec::from_iter(kinds.filter(is_folder).cloned());
+        for path in std::mem::take(&mut self.examined).into_iter().chain(folders) {
+            self.of_present.extend([Observation::new(Aspect::Product, &path), Observation::new(Aspect::Time, path)]);
+        }
+    }
+
     /// Takes the observations of submitted paths, and the others.
     pub fn inside(&mut self) -> [Vec<u8>; 2] {
         // Such an output would replace the files that another job has there.

@@ -51,8 +51,7 @@ pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Result<B
     let id = blobs.put_bytes(&bytes)?;
     blobs.sync(&contents(id, manifest))?;
     blobs.note_names(manifest);
-    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
-    Ok(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
+    Ok(BundleRef::of(id, manifest))
 }
 
 /// Converts an error that occurred while files were unpacked.

@@ -13,5 +13,8 @@ const FILES_MAX: u32 = 16;
 pub(crate) fn contents(outputs: BundleRef, read: impl Fn(ContentId) -> Option<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
     let room = BYTES_MAX.checked_sub(outputs.total_bytes).filter(|_| outputs.files <= FILES_MAX)?;
     let encoded = read(outputs.manifest).filter(|bytes| bytes.len() as u64 <= room)?;
-    codec::decode::<Manifest>(&encoded).ok()?.contents().map(|(id, _)| read(id)).chain([Some(encoded)]).collect()
+    let manifest = codec::decode::<Manifest>(&encoded).ok()?;
+    // The size in `outputs` lacks the list of times.
+    let manifest = Some(manifest).filter(|it| it.total_bytes() + encoded.len() as u64 <= BYTES_MAX)?;
+    manifest.contents().map(|(id, _)| read(id)).chain([Some(encoded)]).collect()
 }

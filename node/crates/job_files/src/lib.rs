@@ -27,7 +27,7 @@ pub use durable::{sync_paths, sync_tree};
 pub use remote::{caches_attributes, refresh_attributes};
 pub use remove::{remove_or_log, remove_tree};
 pub use rewrites::RewriteWatch;
-pub use stamp::{Stamp, now_ns};
+pub use stamp::{Stamp, now_ns, set_modified_ns};
 pub use writers::{WorkingDirectories, is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use serde::{Deserialize, Serialize};
 
 /// Minimum age of a file before its times are trusted, in nanoseconds. File times advance with the kernel's clock tick,
@@ -54,6 +55,21 @@ impl Stamp {
         let distance = if coarse { COARSE_NS } else { TICK_NS };
         self.mtime_ns.max(self.ctime_ns).saturating_add(distance) >= taken_ns
     }
+}
+
+/// Sets the modification time of a file, a directory or a link itself.
+///
+/// # Errors
+/// It is missing, or belongs to another user.
+pub fn set_modified_ns(path: &Path, unix_ns: i64) -> std::io::Result<()> {
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_modification: Timespec {
+            tv_sec: unix_ns.div_euclid(1_000_000_000),
+            tv_nsec: unix_ns.rem_euclid(1_000_000_000),
+        },
+    };
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Current time in nanoseconds since 1970, like file times.

@@ -4,7 +4,6 @@ use api::submit::SubmitRequest;
 
 use crate::selection::ReadText;
 
-const BUILD_TOOLS: [&str; 5] = ["make", "gmake", "snakemake", "ninja", "cmake"];
 /// Only so many words of a command are taken for paths.
 const WORDS_MAX: usize = 100;
 
@@ -20,13 +19,4 @@ pub fn text(job: &SubmitRequest, read: ReadText<'_>) -> String {
         text.push('\n');
     }
     text + &line
-}
-
-/// Whether such a text may start a tool like make, which decides by modification times.
-#[must_use]
-pub fn starts_build_tool(text: &str) -> bool {
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    lines
-        .flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"';&|/".contains(c)))
-        .any(|word| BUILD_TOOLS.contains(&word))
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use proto::directory::times::{TIMES_FILE, without_times};
 use proto::model::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
 use rustix::fs::OFlags;
@@ -53,6 +54,8 @@ impl BlobStore {
     /// # Errors
     /// [`UnpackError`]. Damaged blobs are set aside, so that they can be fetched again.
     pub fn link(&self, whole: ContentId, part: &str, files: &Manifest) -> Result<PathBuf, UnpackError> {
+        let shown = files.get(TIMES_FILE).map(|_| without_times(files.clone()));
+        let files = shown.as_ref().unwrap_or(files);
         let name = format!("{whole}-{}", ContentId::of(part.as_bytes()).short());
         let root = self.linked_root().join(&name);
         let mut started = now_ns() - TICK_NS;

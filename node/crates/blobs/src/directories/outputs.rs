@@ -2,7 +2,7 @@
 //! lists the files that the job removed.
 //!
 //! A file is not read again if its stat (size, mtime, ctime, inode) is the same as after unpacking or at the last call
-//! (see `stat_cache.rs`). This is safe, because unpacking sets the modification times to the past. Any later write
+//! (see `stat_cache.rs`). This is safe, because unpacked files have times in the past. Any later write
 //! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are
 //! hashed. In a directory that is watched (`watch.rs`), only the touched entries are looked at.
 
@@ -12,6 +12,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use proto::directory::private::PRIVATE_FILE;
+use proto::directory::times::{FileTimes, TIMES_FILE};
 use proto::model::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
 
@@ -20,9 +21,11 @@ use crate::directories::linked::is_linked_directory;
 use crate::directories::manifests::{DATA_FILES_MAX, is_small_enough};
 use crate::directories::scan::{DirScan, has_writer};
 use crate::directories::stat_cache::StatCache;
+use crate::directories::times::has_unpacked_time;
 use crate::directories::walk::{WalkedEntry, WalkedKind, walk_job};
 use crate::directories::watch::TouchedPaths;
 use crate::error::{BlobError, PackError, at};
+use crate::store::tree::WHOLE_MAX;
 use job_files::JobDirectory;
 use job_files::now_ns;
 
@@ -43,6 +46,15 @@ pub struct Outputs {
     pub skipped_more: u64,
     /// The files of the bundle of which at most the permissions have changed.
     pub touched: Vec<String>,
+}
+
+/// The result of [`BlobStore::written_times`].
+#[derive(Debug, Default)]
+pub struct WrittenTimes {
+    /// Nanoseconds since 1970, by path.
+    pub times: BTreeMap<String, i64>,
+    /// Whether storing the files can change their times.
+    pub has_large_files: bool,
 }
 
 /// A file that was not collected.
@@ -144,24 +156,44 @@ impl BlobStore {
         }
         let unreadable = self.store_files(how, &mut scan, &cache, on_stored)?;
         let mut manifest = scan.manifest;
+        // A new daemon may lack the stamps. Without the times, too, unchanged files only count as written.
+        let submitted =
+            if cache.is_empty() { self.times_of(original).unwrap_or_default() } else { FileTimes::default() };
         for (index, (entry, file)) in scan.found.iter().zip(&mut manifest.files).enumerate() {
             if unreadable.contains(&index) {
                 outputs.skip(std::mem::take(&mut file.path), entry.size(), SkipReason::Unreadable);
-            } else if original.get(&entry.path) == Some(file) && !is_written(entry, &cache) {
+            } else if original.get(&entry.path) == Some(file) && !is_written(entry, file, &cache, &submitted) {
                 outputs.touched.push(std::mem::take(&mut file.path));
             }
         }
         manifest.files.retain(|file| !file.path.is_empty());
-        if how.has_ended {
-            self.forget_seconds(
-                manifest.files.iter().map(|it| it.path.as_str()).filter(|it| original.get(it).is_some()),
-            );
+        if let Some(checkout) = self.checkout_of(how.path).filter(|_| how.has_ended) {
+            self.note_overwritten(&checkout, manifest.files.iter().filter(|it| original.get(&it.path).is_some()));
         }
         if how.original.is_none() && !how.has_ended {
             // Without the cache, the next call only reads all files again.
             let _ = scan.cache.save(self, &canonical(how.path));
         }
         Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, ..outputs })
+    }
+
+    /// The modification times of the files in the directory of an ended job, without those that are as it got them at
+    /// `path`. Call it before anything is stored, because a large file then becomes a blob, and gets another time.
+    ///
+    /// # Errors
+    /// [`PackError`]. A later call can succeed.
+    pub fn written_times(&self, dir: &JobDirectory, path: &Path) -> Result<WrittenTimes, PackError> {
+        let given = self.given_stamps(path).unwrap_or_default();
+        let mut written = WrittenTimes::default();
+        for entry in walk_job(dir, &self.touched_paths(path), true, &mut BTreeMap::new(), skip_lasting)? {
+            if let WalkedKind::File { stamp, .. } = entry.kind
+                && given.stamp(&entry.path) != Some(&stamp)
+            {
+                written.has_large_files |= stamp.size > WHOLE_MAX;
+                written.times.insert(entry.path, stamp.mtime_ns);
+            }
+        }
+        Ok(written)
     }
 
     /// Returns the positions of the files that can never be read.
@@ -206,11 +238,15 @@ impl BlobStore {
 /// [`PackError`]. A later call can succeed.
 pub fn modes_of_job(dir: &JobDirectory, touched: &TouchedPaths) -> Result<BTreeMap<String, u32>, PackError> {
     let mut modes = BTreeMap::new();
-    walk_job(dir, touched, true, &mut modes, |odd| match odd {
+    walk_job(dir, touched, true, &mut modes, skip_lasting)?;
+    Ok(modes)
+}
+
+fn skip_lasting(odd: PackError) -> Result<(), PackError> {
+    match odd {
         PackError::Unreadable { ref source, .. } if !is_lasting(source) => Err(odd),
         odd => skip_reason(odd).map(drop),
-    })?;
-    Ok(modes)
+    }
 }
 
 /// Whether the file is gone, or belongs to somebody else. Waiting would not help then.
@@ -246,7 +282,7 @@ fn removed(made: &JobDirectory, found: &[WalkedEntry], original: Vec<&ManifestFi
         found.peek().is_some_and(|&other| other == path)
     };
     let gone = original.into_iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
-    gone.filter(|was| was.path != PRIVATE_FILE).map(|was| was.path.clone()).collect()
+    gone.filter(|was| ![PRIVATE_FILE, TIMES_FILE].contains(&&*was.path)).map(|was| was.path.clone()).collect()
 }
 
 /// Whether an entry no longer exists. If a link replaced its directory, the entry counts as removed, because the file
@@ -271,9 +307,12 @@ fn is_unchanged(entry: &WalkedEntry, original: &Manifest, cache: &StatCache) -> 
 }
 
 /// Whether the job has written a file of its bundle. It is then an output, also if its content is the same.
-fn is_written(entry: &WalkedEntry, cache: &StatCache) -> bool {
+fn is_written(entry: &WalkedEntry, file: &ManifestFile, cache: &StatCache, submitted: &FileTimes) -> bool {
     let WalkedKind::File { stamp, .. } = &entry.kind else { return false };
-    cache.stamp(&entry.path).map_or(!super::times::has_unpacked_time(stamp), |unpacked| !unpacked.has_same_bytes(stamp))
+    match cache.stamp(&entry.path) {
+        Some(unpacked) => !unpacked.has_same_bytes(stamp),
+        None => !has_unpacked_time(stamp, submitted.get(&file.path, &file.kind)),
+    }
 }
 
 /// Returns the path of a file that cannot be collected, and the reason. Errors that affect the whole directory are

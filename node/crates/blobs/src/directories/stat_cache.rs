@@ -51,6 +51,10 @@ impl StatCache {
         self.entries.get(path).filter(|(seen, _)| seen == stamp).map(|&(_, id)| id)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     pub(super) fn forget(&mut self, path: &str) {
         self.entries.remove(path);
     }

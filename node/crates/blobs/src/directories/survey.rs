@@ -1,11 +1,11 @@
 //! [`survey`] calculates the manifest of a directory without storing anything. It is for the command line, which has no
 //! store and sends the daemon only the missing files.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use proto::model::blob::os_path;
 use proto::model::codec;
 use proto::version::Pattern;
 use proto::{ByteSize, ContentId, Manifest};
@@ -17,15 +17,11 @@ use crate::directories::manifests::{check_names, existing_directory};
 use crate::directories::private_files::{DiskPrivacy, ListedPath};
 use crate::directories::scan::PackProgress;
 use crate::directories::stat_cache::StatCache;
-use crate::directories::times::{RECENT_NS, name_of_edit};
-use crate::directories::walk::{WalkedEntry, WalkedKind, walk_repositories};
+use crate::directories::walk::{Rules, WalkedEntry, WalkedKind, walk, walk_repositories};
 use crate::error::{BlobError, PackError, at};
 use crate::store::ingest::{open_listed, read_unchanged};
 use crate::store::tree::WHOLE_MAX;
 use job_files::{Stamp, now_ns};
-
-/// Each of them takes 30 bytes in the record of a job.
-const EDITS_MAX: usize = 16;
 
 /// The result of [`survey`].
 #[derive(Debug, Default)]
@@ -35,11 +31,32 @@ pub struct DirSurvey {
     pub manifest: Manifest,
     /// The encoded manifest, as it is stored and sent.
     pub encoded: Vec<u8>,
-    /// The modification times of the files that were edited in the last seconds, in nanoseconds. A node lets two
-    /// versions of a file share a second if their edits do, so that its job need not wait for the next one.
-    pub recent_edits: BTreeMap<String, i64>,
+    /// For each entry of the manifest that is a regular file, its modification time. See [`Self::modified_ns`].
+    pub times: Vec<Option<i64>>,
     /// Empty for a dataset or a model.
     pub privacy: DiskPrivacy,
+}
+
+impl DirSurvey {
+    /// The modification time of a file, a link or a folder, in nanoseconds. A file has that of its listing, because an
+    /// edit during the survey is not in its hash.
+    #[must_use]
+    pub fn modified_ns(&self, path: &str) -> Option<i64> {
+        let at = self.manifest.files.binary_search_by(|file| file.path.as_str().cmp(path));
+        let listed = at.ok().and_then(|at| *self.times.get(at)?);
+        listed.or_else(|| Some(Stamp::at(&self.dir.join(os_path(path)))?.mtime_ns))
+    }
+}
+
+/// The files that a bundle of `dir` would contain and that are newer than `unix_ns`, with their times.
+///
+/// # Errors
+/// A file `.fnodeignore` cannot be read.
+pub fn modified_after(dir: &Path, unix_ns: i64) -> Result<Vec<(String, i64)>, PackError> {
+    // No job can have used what cannot be listed.
+    let found = walk(dir, Rules::Bundle, |_| Ok(()))?;
+    let dated = found.into_iter().filter_map(|entry| entry.modified_ns().map(|time| (entry.path, time)));
+    Ok(dated.filter(|(_, time)| *time > unix_ns).collect())
 }
 
 /// Hashes the files that a bundle of `dir` would contain. Files whose stat matches the stat cache in the file `cache`
@@ -59,7 +76,7 @@ pub fn survey(
 ) -> Result<DirSurvey, PackError> {
     let dir = existing_directory(dir)?;
     let taken_ns = now_ns();
-    let mut found = list(&dir, OutsideLinks::Kept, super::walk::Rules::Bundle)?;
+    let mut found = list(&dir, OutsideLinks::Kept, Rules::Bundle)?;
     if has_repositories {
         found.extend(walk_repositories(&dir, &found)?);
         found.sort_by(|one, other| one.path.cmp(&other.path));
@@ -109,23 +126,10 @@ fn hash_all(
         let _ = listing.scan.cache.save_file(cache);
     }
     read?;
-    let (recent_edits, manifest) = (recent_edits(&listing.scan.found), listing.scan.manifest);
+    let times = listing.scan.found.iter().map(WalkedEntry::modified_ns).collect();
+    let manifest = listing.scan.manifest;
     let encoded = codec::encode(&manifest);
-    Ok(DirSurvey { dir: listing.root, encoded, manifest, recent_edits, privacy: DiskPrivacy::default() })
-}
-
-fn recent_edits(found: &[WalkedEntry]) -> BTreeMap<String, i64> {
-    let now = now_ns();
-    let mut recent = Vec::new();
-    for entry in found {
-        if let WalkedKind::File { stamp, .. } = entry.kind
-            && (now - RECENT_NS..=now).contains(&stamp.mtime_ns)
-        {
-            recent.push((stamp.mtime_ns, &entry.path));
-        }
-    }
-    recent.sort_unstable();
-    recent.into_iter().rev().take(EDITS_MAX).map(|(time, path)| (name_of_edit(path), time)).collect()
+    Ok(DirSurvey { dir: listing.root, encoded, manifest, times, privacy: DiskPrivacy::default() })
 }
 
 /// Like [`hash`], but a file that grows, such as the log of another run, counts with the length at which it was listed.

@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ignore::gitignore::Gitignore;
 use ignore::{DirEntry, WalkBuilder};
-use proto::directory::private::PRIVATE_FILE;
-use proto::directory::{FETCHED_MARK, INPUTS_FILE, MODES_FILE, ORDER_FILE};
+use proto::directory::{FETCHED_MARK, INPUTS_FILE, is_metadata_file};
 use proto::model::blob::{os_path, path_text};
 
 use crate::directories::ignore_files::{self, IGNORE_FILE};
@@ -76,6 +75,11 @@ pub(super) struct WalkedEntry {
 impl WalkedEntry {
     pub(super) fn new(path: String, kind: WalkedKind) -> Self {
         Self { path, kind, source: None }
+    }
+
+    /// The modification time of a regular file, in nanoseconds.
+    pub(super) fn modified_ns(&self) -> Option<i64> {
+        if let WalkedKind::File { stamp, .. } = self.kind { Some(stamp.mtime_ns) } else { None }
     }
 
     /// Where the content of an entry of `root` is.
@@ -363,7 +367,7 @@ fn is_link_to_input(entry: &DirEntry) -> bool {
 }
 
 fn is_left_out_file(name: &[u8]) -> bool {
-    [DEFAULT_FILE, FETCHED_MARK, MODES_FILE, ORDER_FILE, PRIVATE_FILE].iter().any(|own| own.as_bytes() == name)
+    str::from_utf8(name).is_ok_and(|name| [DEFAULT_FILE, FETCHED_MARK].contains(&name) || is_metadata_file(name))
         || name.ends_with(b".pyc")
 }
 

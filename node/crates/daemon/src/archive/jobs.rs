@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::directory::private::PRIVATE_FILE;
+use proto::directory::times::TIMES_FILE;
 use proto::history::event::{AttemptFinished, LogRef};
 use proto::history::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord, Marks};
 use proto::model::blob::FileKind;
@@ -201,9 +202,9 @@ pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &Uplo
             // Whoever can read the archive could read them.
             let blobs = &archives.context.blobs;
             let (private, _) = private_files::of_outputs(&archives.replication, blobs, &submitted.spec, &files).await?;
-            let list = files.get(PRIVATE_FILE).cloned();
+            let lists = [PRIVATE_FILE, TIMES_FILE].map(|path| files.get(path).cloned());
             let mut files = private.hide(files);
-            files.files.extend(list);
+            files.files.extend(lists.into_iter().flatten());
             Some((bundle, files))
         }
         None => None,

@@ -226,7 +226,10 @@ impl OpenBackup<'_> {
                 }
                 (None, Some(inner)) => {
                     files.extend(
-                        inner.files.into_iter().map(|it| ManifestFile { path: format!("{path}{}", it.path), ..it }),
+                        proto::directory::times::without_times(inner)
+                            .files
+                            .into_iter()
+                            .map(|it| ManifestFile { path: format!("{path}{}", it.path), ..it }),
                     );
                 }
                 (None, None) => lacking.push(path),

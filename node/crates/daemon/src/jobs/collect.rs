@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use job_files::JobDirectory;
 use proto::checkpoint::carried::Artifacts;
-use proto::checkpoint::files::merged;
+use proto::checkpoint::files::{merged, output_path};
 use proto::ending::set_apart;
 use proto::history::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::history::record::{AttemptKey, Checkpoint};
@@ -30,9 +30,9 @@ use crate::jobs::attempt::retries::remove_temporary_files;
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::checkpoints::listing::has_git_credentials;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
-use crate::jobs::checkpoints::{earlier, has_own_files, parts};
+use crate::jobs::checkpoints::{self, earlier, has_own_files, parts};
 use crate::jobs::results::early::EarlyResults;
-use crate::jobs::results::{edge, log_times};
+use crate::jobs::results::{edge, log_times, times};
 use crate::jobs::tracks::tracking;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::small_outputs;
@@ -111,6 +111,9 @@ pub(super) fn store_files(
         return Ok((if has_own_files(run) { store_files_of_rank(run, result)? } else { None }, None));
     }
     let modes = edge::modes(run)?;
+    let saves = checkpoints::open(&run.context.home, run).ok().filter(|_| run.spec.options.checkpoint.is_none());
+    let saves = saves.as_ref().map(|(dir, _)| dir);
+    let written = times::read(run, saves)?;
     let save = ending::store_last(run, last, has_completed)?;
     if !run.spec.keep_outputs {
         return Ok((None, save.checkpoint));
@@ -120,11 +123,17 @@ pub(super) fn store_files(
     let restored = earlier::restored(run).outputs;
     let of_all_ranks = lock(&run.state.saving).parts.add_beside(run, made.manifest.clone(), &restored);
     let left = if result.started_unix_ms > 0 { &earlier::inherited(run, left, &of_all_ranks) } else { left };
-    let (mut manifest, incomplete) = save.add_to(run, merged(left, &of_all_ranks), is_last);
+    let unsaved = merged(left, &of_all_ranks);
+    let saves_path = output_path(&run.spec, &unsaved);
+    let (mut manifest, incomplete) = save.add_to(run, unsaved, is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&run.context.home, run), "");
     let manifest = edge::with_modes(run, manifest, &made, &modes)?;
-    let manifest = edge::with_private_files(run, manifest)?;
+    let mut manifest = edge::with_private_files(run, manifest)?;
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
+    if !is_empty {
+        let places = Vec::from_iter([&saves_path].into_iter().chain(&incomplete).map(String::as_str));
+        written.attach(run, result, &mut manifest, (saves, &places))?;
+    }
     let bundle = if is_empty { None } else { Some(store_manifest(&run.context.blobs.promising(), &manifest)?) };
     note_skipped(run, "output not stored", &made);
     let AttemptId { job, epoch, number } = run.attempt;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use proto::directory::private::PRIVATE_FILE;
+use proto::directory::times::TIMES_FILE;
 use proto::history::record::GroupRecord;
 use proto::results::content;
 use proto::{ContentId, GroupId, JobId};
@@ -216,8 +217,9 @@ impl PrivateHashes {
         let files = self.replication.fetch_manifest(manifest).await?;
         let private = super::of_directory(&self.replication, &self.context.blobs, &files).await?;
         let mut contents = Vec::from_iter(private.entries(&files).filter_map(content));
-        // These two have the names of the files.
-        let lists = files.get(PRIVATE_FILE).and_then(content).into_iter().chain([manifest]);
+        // These have the names of the files, or hashes of them.
+        let lists =
+            [PRIVATE_FILE, TIMES_FILE].into_iter().filter_map(|path| content(files.get(path)?)).chain([manifest]);
         let lists = Vec::from_iter(lists.filter(|_| private.entries(&files).next().is_some()));
         // Everybody knows what an empty file contains.
         let empty = ContentId::of(&[]);

@@ -4,7 +4,7 @@
 mod recycled;
 pub(super) mod spare;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use proto::directory::private::PRIVATE_FILE;
+use proto::directory::times::TIMES_FILE;
 use proto::model::blob::{FileKind, os_path};
 use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
@@ -25,7 +26,7 @@ use crate::BlobStore;
 use crate::directories::decoded::SharedBundle;
 use crate::directories::manifests::size_of;
 use crate::directories::stat_cache::StatCache;
-use crate::directories::times::{Checkout, FileTimes, SECOND_NS, time, wait_until};
+use crate::directories::times::{Checkout, SECOND_NS, time};
 use crate::error::{UnpackError, at};
 use crate::store::ingest::{Copying, ahead};
 use crate::store::packs::runs::{PackedRuns, RUN_BLOBS};
@@ -69,31 +70,33 @@ impl BlobStore {
         Ok(())
     }
 
-    /// Like [`BlobStore::unpack`], for a job. The files of a `checkout` keep their times from job to job, and only those
+    /// Like [`BlobStore::unpack`], for a job. The files get the times that they were submitted with, and only those
     /// are written that the directory of an earlier job lacks.
     ///
     /// # Errors
     /// The same.
     pub fn unpack_for_job(&self, bundle: &SharedBundle, dest: &Path, checkout: &Checkout) -> Result<(), UnpackError> {
         let files = &bundle.files;
-        let FileTimes { times, past_at_ns } = self.times_with_inputs(checkout, bundle);
+        self.check_contents(files.get(TIMES_FILE).into_iter())?;
+        let times = self.times_for_job(checkout, bundle)?;
         let aside = Aside::beside(dest)?;
         let (mut tree, size) = match self.take_spare((files, &times), checkout, &aside.0) {
             Some(spare) => spare,
             None => {
                 fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
-                (JobTree::new(Arc::clone(files), times), CopySize::of(files))
+                (JobTree::new(Arc::clone(files), Arc::clone(&times)), CopySize::of(files))
             }
         };
         tree.change_modes(&aside.0, self.modes_in(files)?).map_err(at("change", &aside.0))?;
         let missing = std::mem::take(&mut tree.missing);
         let places = missing.iter().filter_map(|path| files.files.binary_search_by(|it| it.path.cmp(path)).ok());
-        let entries = Vec::from_iter(places.map(|at| (&files.files[at], time(tree.times[at]))));
+        let entries = Vec::from_iter(places.map(|at| (&files.files[at], time(times.entries[at]))));
         self.write_entries(&entries, &tree.modes, &aside.0, checkout.owner, Arc::make_mut(&mut tree.stamps))?;
         set_directory_modes(files, &tree.modes, &aside.0)?;
+        times.date_folders_and_links(&aside.0).map_err(at("date", &aside.0))?;
         aside.finish(dest)?;
         self.lend(dest, tree, size, checkout.clone());
-        wait_until(past_at_ns);
+        times.wait_until_past();
         Ok(())
     }
 
@@ -139,7 +142,7 @@ impl BlobStore {
         let groups = Vec::from_iter(entries.chunks(RUN_BLOBS));
         in_parallel(&groups, FILES_PER_THREAD / RUN_BLOBS, write, |at, written| {
             for (&(file, _), stamp) in groups[at].iter().zip(written?) {
-                if let Some((stamp, id)) = stamp.zip(content(file)) {
+                if let Some((stamp, id)) = stamp.filter(shows_first_write).zip(content(file)) {
                     stamps.note_settled(&file.path, stamp, id);
                 }
             }
@@ -169,7 +172,7 @@ impl Writer<'_> {
         let path = self.root.join(os_path(&entry.path));
         match &entry.kind {
             FileKind::EmptyDirectory => Ok(None),
-            _ if entry.path == PRIVATE_FILE => Ok(None),
+            _ if is_never_unpacked(&entry.path) => Ok(None),
             FileKind::Link(target) => {
                 symlink(os_path(target), &path).map_err(at("create", &path))?;
                 Ok(None)
@@ -258,6 +261,15 @@ impl Drop for Aside {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
+}
+
+/// A job waits until its times are a tick old. That does not help on a file system that stores whole seconds.
+fn shows_first_write(stamp: &Stamp) -> bool {
+    stamp.ctime_ns % SECOND_NS != 0 || stamp.mtime_ns < stamp.ctime_ns
+}
+
+fn is_never_unpacked(path: &str) -> bool {
+    path == PRIVATE_FILE || path == TIMES_FILE
 }
 
 fn make_directories<'a>(files: impl Iterator<Item = &'a ManifestFile>, root: &Path) -> Result<(), UnpackError> {

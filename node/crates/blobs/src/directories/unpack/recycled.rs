@@ -7,17 +7,15 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown, lchown};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use job_files::Stamp;
-use proto::directory::private::PRIVATE_FILE;
 use proto::model::blob::{FileKind, os_path, path_text};
 use proto::{Manifest, ManifestFile};
 use rustix::fs::OFlags;
 
 use super::Modes;
 use crate::directories::stat_cache::StatCache;
-use crate::directories::times::time;
+use crate::directories::times::{JobTimes, time};
 use crate::directories::watch::{TouchedPaths, TreeWatch, Watches, joined, parent};
 
 /// The flags that the file system itself sets as a directory grows: index, extents and inline data.
@@ -27,8 +25,7 @@ const LAYOUT_FLAGS: u32 = 0x1000 | 0x8_0000 | 0x1000_0000;
 #[derive(Default)]
 pub(super) struct JobTree {
     pub(super) files: Arc<Manifest>,
-    /// The modification time of each entry of `files`, in nanoseconds.
-    pub(super) times: Vec<i64>,
+    pub(super) times: Arc<JobTimes>,
     pub(super) modes: Modes,
     /// The stamps of the regular files that are right.
     pub(super) stamps: Arc<StatCache>,
@@ -46,7 +43,7 @@ pub(super) struct DirectoryModel {
 
 impl JobTree {
     /// A directory that is still empty.
-    pub(super) fn new(files: Arc<Manifest>, times: Vec<i64>) -> Self {
+    pub(super) fn new(files: Arc<Manifest>, times: Arc<JobTimes>) -> Self {
         let missing = files.files.iter().map(|file| file.path.clone()).collect();
         Self { files, times, missing, ..Self::default() }
     }
@@ -111,19 +108,19 @@ impl JobTree {
     }
 
     /// Removes all from the restored `root` that a job with these `files` does not get, and gives the rest its `times`.
-    pub(super) fn change_to(&mut self, root: &Path, files: Arc<Manifest>, times: Vec<i64>) -> io::Result<()> {
+    pub(super) fn change_to(&mut self, root: &Path, files: Arc<Manifest>, times: Arc<JobTimes>) -> io::Result<()> {
         let (old, old_times) = (std::mem::replace(&mut self.files, files), std::mem::replace(&mut self.times, times));
-        if Arc::ptr_eq(&old, &self.files) && old_times == self.times {
+        if Arc::ptr_eq(&old, &self.files) && old_times.entries == self.times.entries {
             return Ok(());
         }
         let new = Arc::clone(&self.files);
-        let mut earlier = old.files.iter().zip(old_times).peekable();
+        let mut earlier = old.files.iter().zip(old_times.entries.iter().copied()).peekable();
         let (mut gone, mut added) = (Vec::new(), Vec::new());
         for (at, file) in new.files.iter().enumerate() {
             gone.extend(std::iter::from_fn(|| earlier.next_if(|(was, _)| was.path < file.path)).map(|it| it.0));
             match earlier.next_if(|(was, _)| was.path == file.path) {
-                Some((was, had)) if was == file && had == self.times[at] => {}
-                Some((was, _)) if was == file => self.set_time(root, file, self.times[at])?,
+                Some((was, had)) if was == file && had == self.times.entries[at] => {}
+                Some((was, _)) if was == file => self.set_time(root, file, self.times.entries[at])?,
                 other => {
                     gone.extend(other.map(|it| it.0));
                     added.push(file.path.clone());
@@ -153,7 +150,7 @@ impl JobTree {
     fn set_time(&mut self, root: &Path, file: &ManifestFile, unix_ns: i64) -> io::Result<()> {
         if let FileKind::File { content, .. } = file.kind
             && !self.missing.contains(&file.path)
-            && file.path != PRIVATE_FILE
+            && !super::is_never_unpacked(&file.path)
         {
             let opened = open(&root.join(os_path(&file.path)), OFlags::empty())?;
             opened.set_modified(time(unix_ns))?;
@@ -235,7 +232,6 @@ impl DirectoryModel {
             fchown(&dir, Some(self.meta.uid()), Some(self.meta.gid()))?;
             dir.set_permissions(self.meta.permissions())?;
         }
-        dir.set_modified(SystemTime::now())?;
         if attributes(&dir) == self.attributes { Ok(()) } else { Err(io::Error::other("a job has set attributes")) }
     }
 }

@@ -11,14 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use job_files::now_ns;
 use proto::Manifest;
 
 use super::recycled::{self, DirectoryModel, JobTree};
 use crate::BlobStore;
 use crate::directories::manifests::size_of;
 use crate::directories::stat_cache::{StatCache, cache_path};
-use crate::directories::times::Checkout;
+use crate::directories::times::{Checkout, JobTimes};
 use crate::directories::watch::{TouchedPaths, Watches};
 use crate::threads::lock;
 
@@ -58,8 +57,6 @@ struct DirectoryList {
     root: Weak<SpareRoot>,
     /// The duration of the last search for processes.
     search_time: Duration,
-    /// When the last job has ended whose directory is no longer lent, in nanoseconds. 0 if none has.
-    last_end_ns: i64,
 }
 
 struct LentDirectory {
@@ -67,7 +64,7 @@ struct LentDirectory {
     checkout: Checkout,
     size: CopySize,
     /// When all results of the job were stored.
-    ended: Option<(Instant, i64)>,
+    ended: Option<Instant>,
     /// False after an erasure.
     may_be_kept: bool,
     /// The stamps for the next daemon, once the job has run for some seconds.
@@ -162,16 +159,21 @@ impl BlobStore {
 
     /// Notes that the job in `dir` has ended, and that its results are stored. The next job may wait for `dir` now.
     pub fn note_end(&self, dir: &Path) {
+        self.note_last_write(self.checkout_of(dir).as_ref());
         if let Some(lent) = lock(&self.directories.spare.list).lent.get_mut(dir) {
-            lent.ended = Some((Instant::now(), now_ns()));
+            lent.ended = Some(Instant::now());
         }
     }
 
-    /// A time after which no job of this user and project has written anything here. `None` if one of them runs.
-    pub(in crate::directories) fn last_write_ns(&self, checkout: &Checkout) -> Option<i64> {
+    /// Whose files a job has got in `dir` from this daemon.
+    pub(in crate::directories) fn checkout_of(&self, dir: &Path) -> Option<Checkout> {
+        Some(lock(&self.directories.spare.list).lent.get(dir)?.checkout.clone())
+    }
+
+    /// The same for all jobs that have not ended.
+    pub(in crate::directories) fn running_checkouts(&self) -> Vec<Checkout> {
         let list = lock(&self.directories.spare.list);
-        let mut own = list.lent.values().filter(|lent| lent.checkout.is_of_same_work(checkout));
-        own.try_fold(list.last_end_ns, |last, lent| Some(last.max(lent.ended?.1)))
+        list.lent.values().filter(|lent| lent.ended.is_none()).map(|lent| lent.checkout.clone()).collect()
     }
 
     /// Whether [`Self::keep_spare`] would keep these directories.
@@ -214,8 +216,6 @@ impl BlobStore {
             }
             let mut list = lock(&all.list);
             let lent = list.lent.remove(work);
-            list.last_end_ns =
-                list.last_end_ns.max(lent.as_ref().and_then(|it| it.ended).map_or_else(now_ns, |it| it.1));
             // An erasure may have come in between.
             list.idle.extend(kept.take_if(|_| lent.as_ref().is_some_and(|it| it.may_be_kept)));
             drop(list);
@@ -244,7 +244,7 @@ impl BlobStore {
     /// Moves a spare directory to `dest`. It then has only entries of `files`, with their `times`.
     pub(super) fn take_spare(
         &self,
-        (files, times): (&Arc<Manifest>, &[i64]),
+        (files, times): (&Arc<Manifest>, &Arc<JobTimes>),
         checkout: &Checkout,
         dest: &Path,
     ) -> Option<(JobTree, CopySize)> {
@@ -252,7 +252,7 @@ impl BlobStore {
         let size = if Arc::ptr_eq(&tree.files, files) { size } else { CopySize::of(files) };
         // Something may have reached the files while they waited.
         tree.restore(&dir.0, &root.model, &self.directories.spare.watches)
-            .and_then(|()| tree.change_to(&dir.0, Arc::clone(files), times.to_vec()))
+            .and_then(|()| tree.change_to(&dir.0, Arc::clone(files), Arc::clone(times)))
             .and_then(|()| fs::rename(&dir.0, dest))
             .inspect_err(|error| tracing::debug!(%error, "cannot give the files of a job to the next"))
             .ok()?;
@@ -273,7 +273,7 @@ impl BlobStore {
             let is_coming = |it: &&LentDirectory| {
                 it.may_be_kept && it.checkout.is_of_same_work(checkout) && list.is_worth_keeping(it.size.time)
             };
-            let ends = list.lent.values().filter(is_coming).filter_map(|it| Some(it.ended?.0 + it.size.time));
+            let ends = list.lent.values().filter(is_coming).filter_map(|it| Some(it.ended? + it.size.time));
             let wait = ends.max()?.checked_duration_since(Instant::now())?;
             list = all.returned.wait_timeout(list, wait).unwrap_or_else(PoisonError::into_inner).0;
         }

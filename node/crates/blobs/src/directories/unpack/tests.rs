@@ -1,13 +1,13 @@
 //! Compares recycled directories with new ones. Seeded jobs do the same to both, and their bundles change between them.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use job_files::JobDirectory;
+use job_files::{JobDirectory, Stamp};
+use proto::directory::times::FileTimes;
 use proto::model::blob::FileKind;
 use proto::{Manifest, ManifestFile};
 use rand::rngs::StdRng;
@@ -19,18 +19,6 @@ use crate::{BlobStore, Checkout, Collecting};
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// So many further files make a directory worth keeping.
 const UNTOUCHED: usize = 260;
-
-pub(in crate::directories) fn checkout() -> Checkout {
-    Checkout {
-        user: String::new(),
-        project: String::new(),
-        submission: fixtures::samples::group(),
-        owner: None,
-        inputs: Vec::new(),
-        has_mounts: false,
-        recent_edits: BTreeMap::new(),
-    }
-}
 
 fn some_path(random: &mut StdRng) -> String {
     let names: Vec<&str> = (0..random.random_range(1..=3)).map(|_| *NAMES.choose(random).unwrap()).collect();
@@ -114,14 +102,20 @@ fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
             for _ in 0..if turn == 0 { 20 } else { random.random_range(0..3) } {
                 edit(&store, &mut files, &mut random);
             }
-            // The edits share a second, so no job waits.
-            let names = files.files.iter().map(|file| (crate::directories::times::name_of_edit(&file.path), 0));
-            let checkout = Checkout { recent_edits: names.collect(), ..checkout() };
+            // The other contents of a path have other times, and so has each folder in each turn.
+            let times = FileTimes::describe(&files, |path| {
+                Some(if path.starts_with('z') { 1 } else { (turn + 1) * 1_000_000_000 + path.len() as i64 })
+            });
+            store.attach_times(&mut files, &times).unwrap();
+            let checkout = Checkout { submitted_ns: job_files::now_ns(), ..Checkout::default() };
             let [work, new] = ["recycled", "new"].map(|name| base.path().join(format!("{name}{turn}/work")));
             [&work, &new].iter().for_each(|dir| fs::create_dir(dir.parent().unwrap()).unwrap());
             let bundle = store.share_bundle(files.id(), files.clone(), 0).unwrap();
             store.unpack_for_job(&bundle, &work, &checkout).unwrap();
             store.unpack(&files, &new).unwrap();
+            for (path, time) in times.by_path(&files) {
+                assert_eq!(Stamp::at(&work.join(&path)).unwrap().mtime_ns, time, "seed {seed}, turn {turn}, {path}");
+            }
             let is_watched = !store.touched_paths(&work).is_replaced("");
             assert!(!is_watched || !store.touched_paths(&work).leads_into("z"), "seed {seed}, turn {turn}");
             // A look at the files touches them all, and would hide what the watches have missed.

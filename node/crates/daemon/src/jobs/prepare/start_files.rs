@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use exec::protocol::LOG_MODE;
 use proto::checkpoint::files::{inside, merged, placed, prefixed};
 use proto::directory::private::PRIVATE_FILE;
+use proto::directory::times::{FileTimes, TIMES_FILE, date_after};
 use proto::directory::{MODES_FILE, beside};
 use proto::model::blob::{FileKind, os_path};
 use proto::model::codec;
@@ -27,6 +28,7 @@ use crate::bundle::{self, unpack_failure};
 use crate::error::{NodeError, system};
 use crate::jobs::attempt::extensions;
 use crate::jobs::attempt::layout::{BESIDE_FILE, attempt_dir, note_in_log, start_files_path, warn_of_result, work_dir};
+use crate::jobs::results::times;
 use crate::jobs::rounds::sharing;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
@@ -42,6 +44,10 @@ struct StartFiles<'a> {
     /// The same for the directory above.
     beside: Manifest,
     modes: BTreeMap<String, u32>,
+    /// The modification times of the submitted files.
+    submitted_times: FileTimes,
+    /// Those of the outputs of other jobs, by their paths in this job.
+    input_times: BTreeMap<String, i64>,
     shared: SharedInputs,
     /// The path of each named input, with its linked directory.
     linked: Vec<(String, PathBuf)>,
@@ -55,14 +61,18 @@ pub(super) async fn unpack(
     earlier: &EarlierOutputs,
 ) -> Result<(SharedInputs, Option<ContentId>), StartFailure> {
     let (bundle, versions) = (run.spec.bundle.map(|it| it.manifest), proto::version::inputs(&run.spec));
-    let (all, beside, modes, shared) = Default::default();
-    let mut start = StartFiles { jobs, run, all, beside, modes, shared, linked: Vec::new() };
+    let (all, beside, modes, submitted_times, input_times, shared) = Default::default();
+    let mut start =
+        StartFiles { jobs, run, all, beside, modes, submitted_times, input_times, shared, linked: Vec::new() };
     if earlier.sources.is_empty() && versions.is_empty() && run.spec.options.writes.is_none() {
         let Some(id) = bundle else { return Ok((start.shared, None)) };
         start.fill(id, false).await?;
         return Ok((start.shared, sources_of_bundle(jobs, id).await?));
     }
     start.all = read(jobs, bundle).await?;
+    if let Some(id) = bundle {
+        start.submitted_times = read_times(jobs, id, &start.all).await?;
+    }
     let submitted: BTreeSet<String> = open_links(&start.all).map(|(link, _)| link.to_owned()).collect();
     let in_place = start.add_in_place(earlier).await?;
     for input in versions.iter().chain(&earlier.inputs) {
@@ -126,11 +136,44 @@ impl StartFiles<'_> {
             self.modes
                 .extend(modes.into_iter().filter(|it| pattern.matches(&it.0)).map(|(path, mode)| (place(path), mode)));
         }
+        let times = read_times(self.jobs, input.manifest, &all).await?;
         let (files, others): (_, Vec<_>) = all
             .files
             .into_iter()
-            .partition(|it| pattern.matches(&it.path) && ![MODES_FILE, PRIVATE_FILE].contains(&&*it.path));
-        Ok((Manifest { files, removed: Vec::new() }, others.into_iter().map(|file| file.path).collect()))
+            .partition(|it| pattern.matches(&it.path) && ![MODES_FILE, PRIVATE_FILE, TIMES_FILE].contains(&&*it.path));
+        let files = Manifest { files, removed: Vec::new() };
+        self.add_times(input, &files, &times);
+        Ok((files, others.into_iter().map(|file| file.path).collect()))
+    }
+
+    fn add_times(&mut self, input: &Input, files: &Manifest, times: &FileTimes) {
+        let mut of_paths = times.by_path(files);
+        if input.path != "." {
+            self.input_times.extend(of_paths.into_iter().map(|(path, time)| (format!("{}/{path}", input.path), time)));
+            return;
+        }
+        // By hand, an earlier step writes after the last edit. From the cache, its files can be much older.
+        if let Some(newest) = self.submitted_times.newest() {
+            date_after(&mut of_paths, times.started_ns..=times.ended_ns, newest);
+        }
+        self.input_times.extend(of_paths);
+    }
+
+    /// Gives both manifests lists that also have the times of the inputs.
+    fn attach_times(&mut self) -> Result<(), StartFailure> {
+        if self.input_times.is_empty() {
+            return Ok(());
+        }
+        let of_inside = FileTimes::describe(&self.all, |path| {
+            self.input_times.get(path).copied().or_else(|| self.submitted_times.of_path(&self.all, path))
+        });
+        let of_beside = FileTimes::describe(&self.beside, |path| self.input_times.get(&format!("../{path}")).copied());
+        for (files, times) in [(&mut self.all, of_inside), (&mut self.beside, of_beside)] {
+            if !times.is_empty() {
+                self.jobs.context.blobs.attach_times(files, &times).map_err(|error| unpack_failure(error.into()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the outputs that appear where they were written. Returns those of each job.
@@ -257,6 +300,7 @@ impl StartFiles<'_> {
             };
             *side = merged(&placed(side, &path, &Manifest::default()), &moved(&own, &path, |_| false));
         }
+        self.attach_times()?;
         let files = self.store(&remember(&start_files_path(home, self.run.attempt), &self.all)?)?;
         self.fill(files, !shared.mounts.is_empty()).await?;
         for (path, mode) in self.modes.iter().rev() {
@@ -309,18 +353,27 @@ pub(super) async fn read(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest,
     }
 }
 
+/// The times of `files`, which are the manifest `id`.
+async fn read_times(jobs: &Jobs, id: ContentId, files: &Manifest) -> Result<FileTimes, StartFailure> {
+    match times::fetch(jobs, files).await {
+        Ok(times) => Ok(times),
+        Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),
+    }
+}
+
 fn checkout(run: &LocalAttempt) -> blobs::Checkout {
+    let files_unix_ms = api::submit::Choices::of(&run.spec.env).files_unix_ms;
+    // All trials of a sweep have its files.
     let submission =
         if let proto::JobRole::Trial(trial) = &run.spec.role { trial.sweep } else { run.attempt.job.group };
     let owner = run.user().map(|user| (user.account.uid, user.account.gid));
     blobs::Checkout {
         user: run.spec.user.clone(),
         project: run.spec.project.clone(),
-        submission,
+        submitted_ns: files_unix_ms.unwrap_or(submission.unix_ms()).saturating_mul(1_000_000).cast_signed(),
         owner,
         inputs: Vec::new(),
         has_mounts: false,
-        recent_edits: api::submit::Choices::of(&run.spec.env).recent_edits,
     }
 }
 

@@ -41,9 +41,7 @@ impl Jobs {
             let Some(made) = made.filter(|made| found_at(spec, made, &saved).is_none()) else { break };
             let made = if is_outdated { merged(&made, &beside) } else { made };
             let all = placed(&made, &output_path(spec, &made), &saved);
-            let (manifest, files) = (self.context.blobs.put_bytes(&codec::encode(&all))?, all.files.len());
-            let files = u32::try_from(files).unwrap_or(u32::MAX);
-            return Ok(Some(BundleRef { manifest, total_bytes: all.total_bytes(), files }));
+            return Ok(Some(BundleRef::of(self.context.blobs.put_bytes(&codec::encode(&all))?, &all)));
         }
         Ok(outputs)
     }

@@ -9,6 +9,7 @@ pub(crate) mod log_times;
 pub(crate) mod logs;
 pub mod reported;
 pub(crate) mod runtime_info;
+pub mod times;
 pub(crate) mod traceback;
 
 pub use crate::jobs::tracks::tracking;

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use proto::directory::is_of_editor;
 use proto::directory::private::PRIVATE_FILE;
-use proto::directory::{ORDER_FILE, is_of_editor};
+use proto::directory::times::TIMES_FILE;
 use proto::model::blob::FileKind;
-use proto::model::codec::{encode_body, from_text};
+use proto::model::codec::encode_body;
 use proto::pipeline::{Condition, Plan, job_inputs};
 use proto::private::secret::NamedSecret;
 use proto::private::shell::Shell;
@@ -26,6 +27,8 @@ use crate::jobs::Jobs;
 use crate::jobs::prepare::steps::{self, Source};
 
 const CODE_BYTES_MAX: u64 = 1 << 20;
+/// The ends of the names of files with rules, which tools apply by modification times.
+const RULE_ENDINGS: [&str; 4] = ["akefile", ".mk", ".smk", ".ninja"];
 
 /// Why a group has no keys.
 pub(super) enum NoKey {
@@ -71,11 +74,16 @@ impl<'a> GroupKeys<'a> {
         obstacle(spec).map_or(Ok(()), |why| Err(NoKey::Never(why.to_owned())))?;
         let files = submitted(jobs, spec).await?;
         let code = code(&files);
-        let Mentions { variables: named, services, .. } = mentions(jobs, spec, &code, BTreeMap::new()).await?;
+        let Mentions { variables: named, services, has_times, .. } =
+            mentions(jobs, spec, &code, BTreeMap::new()).await?;
         let mut keys =
             Self { group, spec, submitter, files, named, answers: KnownAnswers::default(), parts: Vec::new() };
         services.revisions().for_each(|it| keys.add(JobKey::SERVICES.to_owned(), &it));
         keys.add(JobKey::CODE.to_owned(), &code);
+        // The times of two clones never have the same order, so it counts only with a sign that the job compares them.
+        if has_times || code.files.iter().any(|file| RULE_ENDINGS.iter().any(|ending| file.path.ends_with(ending))) {
+            keys.add(JobKey::CODE.to_owned(), &keys.files.order_of(&code));
+        }
         let counted_secrets = Vec::from_iter(spec.secret_variables().filter(|name| !is_token(name)));
         let all_secrets = if counted_secrets.is_empty() { Vec::new() } else { jobs.private.secrets().await? };
         for name in counted_secrets {
@@ -95,7 +103,7 @@ impl<'a> GroupKeys<'a> {
             for (member, record) in &source.jobs {
                 let mut files = manifest(jobs, steps::outputs(record)).await?;
                 files.files.retain(|file| pattern.matches(&file.path) || file.path == proto::directory::MODES_FILE);
-                files.files.retain(|file| file.path != PRIVATE_FILE);
+                files.files.retain(|file| file.path != PRIVATE_FILE && file.path != TIMES_FILE);
                 if let Some(link) = leaving_link(&files) {
                     return Err(NoKey::Never(format!("the link {link} leads out of {name}")));
                 }
@@ -163,12 +171,8 @@ pub(super) async fn submitted(jobs: &Jobs, spec: &GroupSpec) -> Result<Submitted
             (*content, *size) = (ContentId::of(tag), u64::from(distance == b"0"));
         }
     }
-    let mut order = None;
-    if let Some((content, size)) = crate::bundle::file(&files, ORDER_FILE) {
-        jobs.replication.fetch_blob(content, size).await?;
-        order = from_text(&String::from_utf8_lossy(&jobs.context.blobs.read_small(content, size)?));
-    }
-    Ok(SubmittedFiles::new(files, order.unwrap_or_default()))
+    let times = crate::jobs::results::times::fetch(jobs, &files).await?;
+    Ok(SubmittedFiles::new(files, times))
 }
 
 /// What the command and the code of a job name.

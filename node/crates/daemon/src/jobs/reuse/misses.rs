@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use api::submit::{ACTIVE_PACKAGES, Choices};
+use proto::directory::MODES_FILE;
 use proto::directory::private::PrivateFiles;
-use proto::directory::{MODES_FILE, ORDER_FILE};
 use proto::history::event::Event;
 use proto::history::record::JobRecord;
 use proto::model::codec::encode_body;
@@ -185,14 +185,13 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
         let (old, new) = (code(&old), code(&keys.files));
         let changed = new.files.iter().filter(|it| old.get(&it.path) != Some(it));
         let gone = old.files.iter().filter(|it| new.get(&it.path).is_none());
-        let mut paths = Vec::from_iter(changed.chain(gone).map(|it| it.path.as_str()));
-        // An edit also changes the order of the times.
-        if paths.len() > 1 {
-            paths.retain(|path| *path != ORDER_FILE);
-        }
+        let paths = Vec::from_iter(changed.chain(gone).map(|it| it.path.as_str()));
         let private = private_in(readable.jobs, [keys.spec, &spec], &paths).await?;
         let mut names = Vec::from_iter(paths.into_iter().map(|path| for_people(path, &private)));
         names.dedup();
+        if names.is_empty() {
+            names.push("the order of modification times".to_owned());
+        }
         *part = format!("{part} ({})", listed(&names));
         let unfinished = record.outcome.is_none().then(|| "has not ended".to_owned());
         cause = doubt(&record)
@@ -217,7 +216,6 @@ async fn private_in(jobs: &Jobs, specs: [&GroupSpec; 2], paths: &[&str]) -> Resu
 /// Says what a file means that fnode has added to the user's directory.
 fn for_people(path: &str, private: &PrivateFiles) -> String {
     let text = match path {
-        ORDER_FILE => "the order of modification times",
         MODES_FILE => "the list of file permissions",
         ACTIVE_PACKAGES => "the list of packages in your active environment",
         exec::environment::DESCRIPTION_FILE => "the last git tag",

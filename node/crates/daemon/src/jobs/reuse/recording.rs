@@ -199,6 +199,9 @@ async fn store_events(
         room = left;
         run.context.blobs.read_small(content, size).unwrap_or_default()
     };
+    if named.has_times {
+        trace.compare_all_times();
+    }
     if named.has_home {
         trace.expect_home();
     }
