@@ -2,7 +2,6 @@
 
 import json
 import os
-import random
 import shutil
 import unittest
 
@@ -104,43 +103,20 @@ class Paths(NodesCase):
 
 
 class Times(NodesCase):
-    def test_a_file_keeps_its_time_until_it_changes_and_is_then_the_newest(self):
-        self.start("a")
-        chance, paths, before, contents, made = random.Random(1), ["one", "two", "large"], {}, {}, 0
-        texts = dict.fromkeys(paths, "0")
-        for turn in range(12):
-            texts[chance.choice(paths)] = chance.choice("012")
-            for path, text in texts.items():
-                self.write(path, text * (300_000 if (path, text) == ("large", "1") else 1))
-                os.utime(self.project / path, (1e9, 1e9))
-            if turn == 6:
-                self.lab.stop("a")
-                self.lab.restart("a")
-            array = ["--array", "1-2"] * (turn % 3 == 2)
-            self.ok(
-                "submit", "--wait", *array, "--", "sh", "-c", f"stat -c %.9Y {' '.join(paths)} >{self.lab.shared}/times"
-            )
-            times = dict(zip(paths, map(float, (self.lab.shared / "times").read_text().split())))
-            made, earlier = (self.lab.shared / "times").stat().st_mtime, made
-            for path, text in texts.items():
-                self.assertEqual(contents.setdefault((path, int(times[path])), text), text)
-                if before.get(path, [None])[0] == text:
-                    self.assertEqual(times[path], before[path][1], (turn, path))
-                else:
-                    self.assertTrue(earlier < times[path] < made, (turn, path))
-                before[path] = text, times[path]
-
     def test_projects_keep_the_times_of_their_data_but_not_of_compiled_code(self):
         self.start("a")
         times = []
-        for project in "xyx":
-            self.write("data", project)
-            self.write("kernel.cu", project)
-            times.append(
-                self.ok("submit", "--project", project, "--follow", "--", "stat", "-c%Y", "data", "kernel.cu").split()
-            )
+        for turn, project in enumerate("xyx"):
+            for path, second in ("data", 1e9), ("kernel.cu", 1.1e9):
+                self.write(path, project)
+                os.utime(self.project / path, (second, second))
+            if turn == 2:
+                self.lab.stop("a")
+                self.lab.restart("a")
+            found = self.ok("submit", "--project", project, "--follow", "--", "stat", "-c%.9Y", "data", "kernel.cu")
+            times.append([float(time) for time in found.split()])
         data, code = zip(*times)
-        self.assertTrue(data[0] == data[2] != data[1] and code[0] < code[1] < code[2], times)
+        self.assertTrue(1e9 == data[0] == data[2] != data[1] and 1.1e9 == code[0] < code[1] < code[2], times)
 
     def test_versions_of_a_dataset_differ_in_their_seconds(self):
         self.start("a")

@@ -1,5 +1,7 @@
 //! Bundles and blobs in the API. Their content is sent as raw bytes, not as JSON.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -116,6 +118,34 @@ pub struct Outputs {
     /// files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
+    /// Absent if the files were stored without their modification times.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub times: Option<OutputTimes>,
+}
+
+/// Modification times in nanoseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OutputTimes {
+    /// The times of files, links and folders, by path.
+    pub paths: BTreeMap<String, i64>,
+    /// When the job has started, by the clock that has dated its files.
+    pub started_unix_ns: i64,
+    /// When the job has ended, by the same clock.
+    pub ended_unix_ns: i64,
+    /// The newest time among the submitted files, if the answering node has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_submitted_unix_ns: Option<i64>,
+}
+
+impl OutputTimes {
+    /// The times of two jobs of one array.
+    #[must_use]
+    pub fn join(mut self, other: Self) -> Self {
+        self.paths.extend(other.paths);
+        self.started_unix_ns = self.started_unix_ns.min(other.started_unix_ns);
+        self.ended_unix_ns = self.ended_unix_ns.max(other.ended_unix_ns);
+        self
+    }
 }
 
 /// A file, a link or an empty directory.

@@ -165,7 +165,7 @@ mod tests {
         };
         let files: Vec<OutputFile> = paths.iter().map(file).collect();
         let total_bytes = files.len() as u64;
-        Outputs { job: String::new(), manifest: String::new(), total_bytes, files, removed: Vec::new() }
+        Outputs { job: String::new(), manifest: String::new(), total_bytes, files, removed: Vec::new(), times: None }
     }
 
     #[test]

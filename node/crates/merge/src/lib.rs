@@ -38,7 +38,7 @@ pub struct Merger<D> {
     given: Manifest,
     /// The `writes` of a completed job. They are replaced whole.
     declared: Vec<String>,
-    submitted_unix_ms: u64,
+    pub submitted_unix_ms: u64,
     order: JobOrder,
     /// Whether the user has asked for this job's files. At the end of a run, what a later job has written gets no second
     /// version.
@@ -126,6 +126,11 @@ impl<D: Directory> Merger<D> {
     /// Whether the directory has any of the submitted files.
     pub fn is_submitted_directory(&self) -> bool {
         self.given.files.iter().any(|file| self.entry(&file.path).is_some())
+    }
+
+    /// The submitted files, as far as they are known. `None` for a directory that has no sources of the job.
+    pub fn sources(&self) -> Option<&Manifest> {
+        (!self.declared.is_empty() || self.is_submitted_directory()).then_some(&self.given)
     }
 
     /// Whether the user's `path` has this content.

@@ -64,9 +64,6 @@ pub struct Choices {
     /// The job is of `fnode run`. It can get Ctrl-C, and its outputs may have [`proto::directory::MODES_FILE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_run: bool,
-    /// When the files were edited that have changed in the last seconds. See `blobs::DirSurvey::recent_edits`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub recent_edits: BTreeMap<String, i64>,
     /// In a rerun of some jobs of an array: the id of that array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs: Option<String>,
@@ -149,10 +146,7 @@ impl SubmitRequest {
         let rule = Some(rule).filter(|&rule| environment.is_none() && rule != EnvironmentRuleOption::Exact);
         (self.bundle, self.environment, self.checkout) = (bundle, environment, checkout);
         let packages = Some(asked).filter(|asked| holds && *asked != self.evident_packages());
-        Choices::edit(&mut self.env, |it| {
-            (it.packages, it.rule, it.files_unix_ms) = (packages, rule, None);
-            it.recent_edits.clear();
-        });
+        Choices::edit(&mut self.env, |it| (it.packages, it.rule, it.files_unix_ms) = (packages, rule, None));
     }
 
     #[must_use]

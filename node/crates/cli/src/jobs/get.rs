@@ -97,7 +97,8 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
     for path in &args.paths {
         fetch_to_node(client, &job, &query(&[("path", path.clone())]), is_quiet).await?;
     }
-    let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new() };
+    let times = client.get::<Outputs>(&format!("/jobs/{}/files", segment(&job))).await?.times;
+    let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new(), times };
     get_stored(client, outputs, args, is_quiet).await.map(Some)
 }
 

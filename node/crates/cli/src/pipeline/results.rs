@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use api::blob::{OutputKind, Outputs};
+use api::blob::{OutputKind, OutputTimes, Outputs};
 use api::job::{JobDetails, JobStatus};
 use api::pipeline::PipelineDetails;
 use api::sweep::SweepDetails;
@@ -83,8 +83,11 @@ async fn declared_files(
     if ids.is_empty() {
         return Ok(Err("has no best trial; use fnode job get for each".to_owned()));
     }
+    let mut times: Option<OutputTimes> = None;
     for id in ids {
-        for file in changes(client, &id, is_quiet).await?.files {
+        let changed = changes(client, &id, is_quiet).await?;
+        times = times.into_iter().chain(changed.times).reduce(OutputTimes::join);
+        for file in changed.files {
             let is_declared = declared.iter().any(|path| is_within(&file.path, path));
             if (is_declared || file.path == MODES_FILE)
                 && files.insert(file.path.clone(), file.clone()).is_some_and(|other| is_declared && other != file)
@@ -99,5 +102,5 @@ async fn declared_files(
     let is_leaf = |path: &str| files.range(format!("{path}/")..format!("{path}0")).next().is_none();
     let files =
         files.values().filter(|it| it.kind != OutputKind::EmptyDirectory || is_leaf(&it.path)).cloned().collect();
-    Ok(Ok(Outputs { job: id, manifest: String::new(), total_bytes: 0, files, removed: Vec::new() }))
+    Ok(Ok(Outputs { job: id, manifest: String::new(), total_bytes: 0, files, removed: Vec::new(), times }))
 }

@@ -6,7 +6,6 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use merge::{Change, Directory, Entry, FetchedFile, Side};
 use proto::ContentId;
@@ -16,6 +15,7 @@ use proto::model::blob::{os_path, path_text};
 use super::marks;
 use super::mover::{Mover, inherit_owners};
 use super::place::{Aside, make_room};
+use super::times::{FetchTimes, touch};
 
 /// Additions are compared in memory. With a longer one, the file gets two versions.
 const BYTES_MAX: u64 = 256 << 20;
@@ -29,8 +29,7 @@ pub(super) struct Disk {
     /// The names under which files are downloaded that differ from another one only in case.
     pub(super) twins: BTreeMap<String, String>,
     mover: Mover,
-    /// All files get one time, so that `make` takes none of them for outdated.
-    now: SystemTime,
+    pub(super) times: FetchTimes,
     /// The directories whose names must be made durable.
     changed: BTreeSet<String>,
 }
@@ -42,7 +41,7 @@ impl Disk {
             downloads: None,
             twins: BTreeMap::new(),
             mover: Mover::default(),
-            now: SystemTime::now(),
+            times: FetchTimes::default(),
             changed: BTreeSet::new(),
         }
     }
@@ -50,12 +49,12 @@ impl Disk {
     pub(super) fn open(&mut self, aside: &Aside) {
         self.downloads = Some(aside.files());
         self.mover = Mover::out_of(aside);
-        self.now = SystemTime::now();
     }
 
     /// Returns the directories that have changed.
     pub(super) fn close(&mut self) -> Vec<PathBuf> {
         self.mover = Mover::default();
+        self.times.date_folders(&self.root);
         self.changed.iter().map(String::as_str).chain(["."]).map(|dir| self.root.join(os_path(dir))).collect()
     }
 
@@ -74,10 +73,10 @@ impl Disk {
     }
 
     /// The new file gets the permissions and the group of the old one, as if the job had written into that.
-    fn replace(&mut self, new: &Path, path: &str, executable: Option<bool>) -> io::Result<()> {
-        let (place, now) = (self.changing(path)?, self.now);
+    fn replace(&mut self, new: &Path, path: &str, executable: Option<bool>, modified_ns: i64) -> io::Result<()> {
+        let place = self.changing(path)?;
         self.mover.put(new, &place, &|file| {
-            touch(file, now);
+            touch(file, modified_ns);
             inherit_owners(&place, file);
             inherit_mode(&place, executable, file)
         })
@@ -95,7 +94,7 @@ impl Disk {
         let mut file = File::options().append(true).open(if in_place { &place } else { &download })?;
         io::Write::write_all(&mut file, &added)?;
         file.sync_all()?;
-        if in_place { Ok(()) } else { self.replace(&download, path, None) }
+        if in_place { Ok(()) } else { self.replace(&download, path, None, job_files::now_ns()) }
     }
 }
 
@@ -135,19 +134,20 @@ impl Directory for Disk {
     fn apply(&mut self, change: Change) -> io::Result<()> {
         match change {
             Change::Put { from, path } => {
-                let (new, now) = (self.place(Side::Job, &from)?, self.now);
+                let (new, modified_ns) = (self.place(Side::Job, &from)?, self.times.arrive(&from, &path));
                 let place = self.changing(&path)?;
                 self.mover.put(&new, &place, &|file| {
-                    touch(file, now);
+                    touch(file, modified_ns);
                     Ok(())
                 })
             }
             Change::Replace { from, path, executable } => {
-                self.replace(&self.place(Side::Job, &from)?, &path, executable)
+                let modified_ns = self.times.arrive(&from, &path);
+                self.replace(&self.place(Side::Job, &from)?, &path, executable, modified_ns)
             }
-            Change::Touch { path, executable, .. } => {
+            Change::Touch { from, path, executable } => {
                 let place = self.place(Side::User, &path)?;
-                touch(&place, self.now);
+                touch(&place, self.times.arrive(&from, &path));
                 inherit_mode(&place, executable, &place)
             }
             Change::Append { from, start, path, in_place } => self.append(&from, start, &path, in_place),
@@ -161,7 +161,10 @@ impl Directory for Disk {
                 let (old, new) = (self.changing(&path)?, self.changing(&to)?);
                 self.mover.keep(&old, &new)
             }
-            Change::Remove { path } => fs::remove_file(self.changing(&path)?),
+            Change::Remove { path } => {
+                self.times.arrive(&path, &path);
+                fs::remove_file(self.changing(&path)?)
+            }
             Change::RemoveDirectory { path } => fs::remove_dir(self.changing(&path)?),
             Change::IgnoreAll { path } => match File::create_new(self.changing(&path)?) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -189,13 +192,6 @@ fn entry_at(place: &Path) -> Option<Entry> {
     } else {
         place.read_link().map_or(Entry::Other, |target| Entry::Link { target: path_text(&target) })
     })
-}
-
-fn touch(file: &Path, now: SystemTime) {
-    if !file.is_symlink() {
-        // Only its owner may set the time of a file.
-        let _ = File::open(file).and_then(|file| file.set_modified(now));
-    }
 }
 
 /// Gives `file` the permissions that the user has at `place`, with the job's change of the executable bit.

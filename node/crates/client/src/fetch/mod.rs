@@ -27,6 +27,7 @@ pub mod merge;
 pub(crate) mod mover;
 pub mod place;
 pub mod record;
+mod times;
 
 /// What a fetch has brought.
 #[derive(Serialize)]
@@ -104,7 +105,8 @@ pub async fn apply_changes(
 ) -> Result<Got, CliError> {
     if !all.files.is_empty() || !all.removed.is_empty() {
         let files = merge.downloads(&all.files);
-        let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };
+        let needed =
+            Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, times: None, ..all.clone() };
         let mut aside = copy(client, &needed, WantedFiles::default(), &merge.root, is_quiet).await?;
         aside.withdraw_incomplete_folders().map_err(|error| file_error(&merge.root, error))?;
         merge.apply(&all, aside)?;
@@ -167,6 +169,7 @@ pub async fn copy(
     }
     bar.finish_and_clear();
     aside.add_others(&outputs.files);
+    times::date_copy(&root, outputs);
     Ok(aside)
 }
 

@@ -15,8 +15,8 @@ use hyper::Method;
 use hyper::body::Frame;
 use indicatif::ProgressBar;
 use local::selection::shared;
-use proto::directory::ORDER_FILE;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
+use proto::directory::times::{self, FileTimes};
 use proto::model::blob::{FileKind, os_path, path_text};
 use proto::model::codec;
 use proto::{ContentId, Manifest, ManifestFile};
@@ -49,7 +49,7 @@ pub struct Sent {
     pub answer: BundleResponse,
     /// Size of the files that were sent.
     pub sent_bytes: u64,
-    /// Size of the manifest, which is always sent.
+    /// Size of the manifest, which is always sent, and of the list of times.
     pub manifest_bytes: u64,
     /// The git checkout that contains the directory.
     pub checkout: Option<CheckoutInfo>,
@@ -66,6 +66,8 @@ pub(super) struct HashedDirectory {
     /// The files that git tracks although its patterns match them.
     tracked: BTreeSet<String>,
     active: Option<ActiveEnvironment>,
+    /// The saves of a workspace have no times, and its first files must be the same bundle at each start.
+    has_times: bool,
     /// The steps of a pipeline often have the same bundle.
     last: Option<Sent>,
 }
@@ -111,7 +113,8 @@ impl Directories {
         let has_ignored = surveyed.privacy.has_ignored();
         let tracked = if has_ignored { shared::tracked_despite_patterns(&surveyed.dir) } else { BTreeSet::new() };
         let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
-        Ok(place.insert(HashedDirectory { surveyed, checkout, tracked, active: None, last: None }))
+        let has_times = work != WorkKind::Workspace;
+        Ok(place.insert(HashedDirectory { surveyed, checkout, tracked, has_times, active: None, last: None }))
     }
 }
 
@@ -139,10 +142,6 @@ impl HashedDirectory {
         &self.surveyed.manifest
     }
 
-    pub(super) fn recent_edits(&self) -> &BTreeMap<String, i64> {
-        &self.surveyed.recent_edits
-    }
-
     /// Sends `files` as a bundle, with the small files that describe them to the node. With `--active-env`, the job gets
     /// the user's version of Python, unless it has one.
     pub(super) async fn send(
@@ -154,6 +153,7 @@ impl HashedDirectory {
         is_quiet: bool,
     ) -> Result<Sent, CliError> {
         let dir = &self.surveyed.dir;
+        let times = self.has_times.then(|| FileTimes::describe(&files, |path| self.surveyed.modified_ns(path)));
         let mut bundle = Bundle { files, generated: BTreeMap::new() };
         let mut private = private_files(&self.surveyed, &self.tracked, &bundle.files)?;
         let checkout = self.checkout.as_ref().map(|scan| bundle.add_diff(scan));
@@ -167,20 +167,16 @@ impl HashedDirectory {
             bundle.add(api::submit::ACTIVE_PACKAGES, active.requirements());
             self.active = Some(active);
         }
-        let is_committed = checkout.as_ref().is_some_and(|checkout| !checkout.is_dirty);
-        if let Some(text) = super::desk::order_of_times(dir, &bundle.files, job, is_committed) {
-            bundle.add(ORDER_FILE, text);
-        }
         if let Some(text) = description(dir, &bundle.files) {
             bundle.add(exec::environment::DESCRIPTION_FILE, text);
         }
         if let Some(list) = &mut private {
-            // The order of the times has the names of all files.
-            let is_order_private = !list.is_empty();
-            for (path, is_private) in [(checkout::DIFF_FILE, is_diff_private), (ORDER_FILE, is_order_private)] {
-                list.paths.extend((is_private && bundle.files.get(path).is_some()).then(|| path.to_owned()));
-            }
+            let has_private_diff = is_diff_private && bundle.files.get(checkout::DIFF_FILE).is_some();
+            list.paths.extend(has_private_diff.then(|| checkout::DIFF_FILE.to_owned()));
             bundle.add(PRIVATE_FILE, codec::to_text(list));
+        }
+        if let Some(times) = times.filter(|times| !times.is_empty()) {
+            bundle.add_times(&times);
         }
         if let Some(last) = self.last.as_ref().filter(|last| last.files == bundle.files) {
             return Ok(last.clone());
@@ -207,8 +203,8 @@ fn private_files(
 
 struct Bundle {
     files: Manifest,
-    /// The texts that are in no file of the directory, by their content id.
-    generated: BTreeMap<String, String>,
+    /// The contents that are in no file of the directory, by their id.
+    generated: BTreeMap<String, Vec<u8>>,
 }
 
 impl Bundle {
@@ -223,8 +219,14 @@ impl Bundle {
             Ok(at) => files[at] = file,
             Err(at) => files.insert(at, file),
         }
-        self.generated.insert(content.to_string(), text);
+        self.generated.insert(content.to_string(), text.into_bytes());
         content.to_string()
+    }
+
+    fn add_times(&mut self, times: &FileTimes) {
+        let bytes = times.encode();
+        times::attach(&mut self.files, &bytes);
+        self.generated.insert(ContentId::of(&bytes).to_string(), bytes);
     }
 
     /// Adds the uncommitted changes. Only those to files of the bundle count, because others do not affect the job.
@@ -266,13 +268,15 @@ async fn store(client: &mut Client, dir: &Path, bundle: Bundle, is_quiet: bool) 
     let surveyed =
         DirSurvey { dir: dir.to_owned(), encoded: codec::encode(&files), manifest: files, ..DirSurvey::default() };
     let manifest = Bytes::from(surveyed.encoded.clone());
-    let manifest_bytes = manifest.len() as u64;
+    let mut manifest_bytes = manifest.len() as u64;
     let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
     let mut answer: BundleResponse = client.read_json(response).await?;
     let mut sent_bytes = 0;
+    let list_of_times = surveyed.manifest.get(times::TIMES_FILE).and_then(proto::results::content);
     for (content, text) in generated {
         let Some(at) = answer.missing.iter().position(|missing| *missing == content) else { continue };
-        sent_bytes += text.len() as u64;
+        let is_list = list_of_times.is_some_and(|list| list.to_string() == content);
+        *(if is_list { &mut manifest_bytes } else { &mut sent_bytes }) += text.len() as u64;
         let route = format!("/blobs/{content}");
         let stored = client.send_bytes(Method::PUT, &route, "application/octet-stream", text.into()).await?;
         let _: BlobResponse = client.read_json(stored).await?;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use api::submit::{Choices, SubmitRequest};
+use api::submit::SubmitRequest;
 use proto::Manifest;
 
 use super::bundle::{Directories, Sent};
@@ -95,7 +95,6 @@ impl Preparation {
         let (environment, note) = super::environment(&sent.files, dir, job)?;
         messages.note(note.filter(|_| !self.is_quiet));
         job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
-        Choices::edit(&mut job.env, |it| it.recent_edits.clone_from(directory.recent_edits()));
 
         variables::adapt_import_path(dir, &sent.files, job);
 

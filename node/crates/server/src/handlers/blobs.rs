@@ -25,6 +25,7 @@ use crate::error::{ApiError, ApiResult, Path, Raw, ValidJson, ValidQuery};
 use crate::handlers::jobs::directory::stored_below;
 use crate::handlers::jobs::logs::{by_name, parse_attempt};
 use crate::lookup::files::StoredFiles;
+use crate::lookup::times;
 use crate::lookup::{has_ended, job_id, job_records, no_job, results};
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{
@@ -70,10 +71,11 @@ pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<Bundl
             missing.extend(manifest.contents().filter(|(content, _)| withheld.contains(content)));
         }
         blobs.put_bytes(&bytes)?;
+        let BundleRef { total_bytes, files, .. } = BundleRef::of(id, &manifest);
         Ok::<_, ApiError>(BundleResponse {
             manifest: id.to_string(),
-            total_bytes: manifest.total_bytes(),
-            files: u32::try_from(manifest.files.len()).unwrap_or(u32::MAX),
+            total_bytes,
+            files,
             missing: missing.keys().map(ToString::to_string).collect(),
             batch_bytes_max: BATCH_BYTES_MAX as u64,
         })
@@ -165,9 +167,11 @@ pub(crate) async fn outputs(
     };
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
+    let mut lists = Vec::new();
     for bundle in &bundles {
-        let layer =
-            visible(&node, &spec, *bundle, node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?).await?;
+        let stored = node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
+        lists.push(times::list_in(&stored));
+        let layer = visible(&node, &spec, *bundle, stored).await?;
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
@@ -181,12 +185,15 @@ pub(crate) async fn outputs(
         }
     }
     private::allow_listed(&node, &manifest).await?;
+    manifest.removed = removed;
+    let times = times::of_shown(&node, lists, &manifest, spec.bundle).await;
     Ok(Json(Outputs {
         job: job.to_string(),
         manifest: one,
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),
-        removed,
+        removed: manifest.removed,
+        times,
     }))
 }
 
@@ -219,6 +226,7 @@ pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> Ap
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),
         removed: Vec::new(),
+        times: None,
     }))
 }
 
@@ -226,8 +234,14 @@ pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> Ap
 pub(crate) async fn output_files(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Outputs> {
     let (job, bundle, manifest) = manifest_of(&node, &id, true).await?;
     private::allow_listed(&node, &manifest).await?;
+    let stored = match bundle {
+        Some(bundle) => node.replication().fetch_manifest(bundle.manifest).await?,
+        None => Manifest::default(),
+    };
+    let times = times::of_shown(&node, vec![times::list_in(&stored)], &manifest, None).await;
     Ok(Json(Outputs {
         job: job.to_string(),
+        times,
         manifest: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),

@@ -333,7 +333,10 @@ impl Launch {
                 changed_variables.extend(shells::compare(node, old.as_defined(), &mut job).await?);
             }
             crate::submission::reuse::narrow(node, &mut job).await.map_err(|error| in_step(&step.name, error))?;
-            let is_stale = job.cache && earlier.get(&step.name).is_some_and(|it| it.job.bundle != job.bundle);
+            let is_stale = match earlier.get(&step.name).filter(|_| job.cache) {
+                Some(old) => !crate::lookup::times::has_same_files(node, &old.job.bundle, &job.bundle).await,
+                None => false,
+            };
             let (saved, is_unchanged) =
                 earlier.get(&step.name).cloned().unwrap_or_default().redefined(job, step.sweep.clone());
             unchanged.extend((is_unchanged && !is_stale).then(|| step.name.clone()));

@@ -457,8 +457,7 @@ pub async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRef, Mani
             other => other.into(),
         })?,
     };
-    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
-    Ok((BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files }, manifest))
+    Ok((BundleRef::of(id, &manifest), manifest))
 }
 
 /// The manifest, if it and all its files are on this node.

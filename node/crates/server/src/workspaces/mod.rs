@@ -194,5 +194,6 @@ pub(crate) async fn files(
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),
         removed: Vec::new(),
+        times: None,
     }))
 }

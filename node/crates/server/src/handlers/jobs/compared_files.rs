@@ -8,7 +8,6 @@ use api::blob::BundleInfo;
 use api::job::JobDetails;
 use api::job::compare::{ComparedFile, JobProperties};
 use daemon::NodeHandle;
-use proto::directory::ORDER_FILE;
 use proto::model::blob::FileKind;
 use proto::reuse::DIFF_FILE;
 use proto::{Manifest, ManifestFile};
@@ -21,7 +20,7 @@ use crate::settings_files::{self, FileSettings};
 use crate::writers::{SoughtFile, WriterIndex, WriterPreference};
 
 /// The files that fnode adds to a directory. They only repeat other differences.
-const ADDED_FILES: [&str; 3] = [ORDER_FILE, DIFF_FILE, exec::environment::DESCRIPTION_FILE];
+const ADDED_FILES: [&str; 2] = [DIFF_FILE, exec::environment::DESCRIPTION_FILE];
 /// Maximum number of files whose keys are compared.
 const FILES_WITH_KEYS_MAX: usize = 20;
 /// A file with more changed keys holds data, so only its lines are shown.
