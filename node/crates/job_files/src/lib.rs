@@ -8,6 +8,7 @@ mod remote;
 mod remove;
 mod rewrites;
 mod stamp;
+mod trust;
 mod writers;
 
 pub mod processes;
@@ -28,6 +29,7 @@ pub use remote::{caches_attributes, refresh_attributes};
 pub use remove::{remove_or_log, remove_tree};
 pub use rewrites::RewriteWatch;
 pub use stamp::{Stamp, now_ns, set_modified_ns};
+pub use trust::times_show_writes;
 pub use writers::{WorkingDirectories, is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
@@ -216,6 +218,12 @@ impl JobDirectory {
         let owner = directory.metadata()?.uid();
         let user = (owner != rustix::process::geteuid().as_raw()).then_some(owner);
         Ok(Self { directory, user })
+    }
+
+    /// A path that leads to this directory, whatever a job does to its name.
+    #[must_use]
+    pub fn path(&self) -> PathBuf {
+        path_of(&self.directory)
     }
 
     /// Opens the directory at the relative path `path`.

@@ -101,7 +101,8 @@ impl BlobStore {
             (Listing::new(path, pattern), earlier.join().unwrap_or_default())
         });
         let mut listing = listing?;
-        let need = listing.scan.recall(&known, |id, size| kept.contains(&id) || self.renew(id, size));
+        let need =
+            listing.scan.recall(known.trusted_in(&listing.root), |id, size| kept.contains(&id) || self.renew(id, size));
         drop(self.inner.space.reserve(self.dir(), need)?);
         let read = listing.read(|path, _| self.ingest(path), progress);
         if !listing.scan.unread.is_empty() {

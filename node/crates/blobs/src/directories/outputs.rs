@@ -3,8 +3,10 @@
 //!
 //! A file is not read again if its stat (size, mtime, ctime, inode) is the same as after unpacking or at the last call
 //! (see `stat_cache.rs`). This is safe, because unpacked files have times in the past. Any later write
-//! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are
-//! hashed. In a directory that is watched (`watch.rs`), only the touched entries are looked at.
+//! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, or where times
+//! do not show writes, the files are hashed.
+//!
+//! In a directory that is watched (`watch.rs`), only the touched entries are looked at.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -147,14 +149,15 @@ impl BlobStore {
         let cache = given.unwrap_or_else(|| StatCache::load(self, &canonical(how.path)).into());
         let removed = removed(how.dir, &found, touched.among(original));
         let is_input = |kind: &WalkedKind| matches!(kind, WalkedKind::Link(to) if is_linked_directory(Path::new(to)));
-        found.retain(|entry| !is_unchanged(entry, original, &cache));
+        let trusted = cache.trusted_in(&how.dir.path());
+        found.retain(|entry| !is_unchanged(entry, original, trusted));
         found.retain(|entry| !(how.is_ignored)(&entry.path) && !is_input(&entry.kind));
         let mut scan = DirScan::new(found, taken_ns);
         scan.manifest.removed = removed;
         if !is_small_enough(&scan.manifest) {
             return Err(PackError::TooManyFiles { path: how.path.to_owned(), max: DATA_FILES_MAX });
         }
-        let unreadable = self.store_files(how, &mut scan, &cache, on_stored)?;
+        let unreadable = self.store_files(how, &mut scan, trusted, on_stored)?;
         let mut manifest = scan.manifest;
         // A new daemon may lack the stamps. Without the times, too, unchanged files only count as written.
         let submitted =

@@ -51,6 +51,12 @@ impl StatCache {
         self.entries.get(path).filter(|(seen, _)| seen == stamp).map(|&(_, id)| id)
     }
 
+    /// The cache of `dir`, or an empty one if equal stats do not prove equal contents there.
+    pub(super) fn trusted_in(&self, dir: &Path) -> &Self {
+        static EMPTY: StatCache = StatCache { entries: BTreeMap::new() };
+        if self.is_empty() || job_files::times_show_writes(dir) { self } else { &EMPTY }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

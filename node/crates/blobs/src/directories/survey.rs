@@ -116,7 +116,7 @@ fn hash_all(
     free: u64,
     progress: impl FnMut(PackProgress),
 ) -> Result<DirSurvey, PackError> {
-    let need = listing.scan.recall(&StatCache::load_file(cache), |_, _| true);
+    let need = listing.scan.recall(StatCache::load_file(cache).trusted_in(&listing.root), |_, _| true);
     if need > free {
         return Err(PackError::NoRoom { dir: listing.root, need: ByteSize(need), free: ByteSize(free) });
     }

@@ -360,7 +360,9 @@ impl<'a> Saving<'a> {
     /// Stores the sorted `entries`. Those that cannot be read are skipped, and the manifest lacks them.
     fn read(&mut self, entries: Vec<WalkedEntry>) -> Result<DirScan, BlobError> {
         let (mut scan, mut failed) = (DirScan::new(entries, self.taken_ns), BTreeMap::new());
-        scan.recall(&StatCache::load(self.store, &self.real), |id, size| self.store.has(id) == Some(size));
+        scan.recall(StatCache::load(self.store, &self.real).trusted_in(&self.real), |id, size| {
+            self.store.has(id) == Some(size)
+        });
         let store =
             |entry: &WalkedEntry| self.store.ingest_opened(entry.path.as_ref(), || self.dir.read(entry.path.as_ref()));
         let skip = |index, error: BlobError| {

@@ -37,8 +37,8 @@ const BLOCK_BYTES: u64 = 4 << 10;
 /// Number of files by which a directory is recognized as an earlier form of a bundle.
 const SAMPLES: usize = 256;
 const UNUSED_MAX: Duration = Duration::from_secs(1_800);
-/// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. On tmpfs, a write to a mapped file may change none of its times.
-const SHOWS_WRITES: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
+/// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. No other machine changes their files, so the kernel reports all changes.
+const LOCAL: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
 
 #[derive(Default)]
 pub(crate) struct SpareDirectories {
@@ -195,7 +195,7 @@ impl BlobStore {
         let began = Instant::now();
         let name = works.first().and_then(|work| work.file_name()?.to_str());
         let open = name
-            .filter(|_| self.is_worth_keeping(works) && shows_writes(parent))
+            .filter(|_| self.is_worth_keeping(works) && shows_changes(parent))
             .map(job_files::WorkingDirectories::below);
         let mut list = lock(&all.list);
         // Without a new measurement, one slow search would count for ever.
@@ -351,7 +351,8 @@ impl SpareRoot {
     }
 }
 
-fn shows_writes(dir: &Path) -> bool {
-    rustix::fs::statfs(dir).is_ok_and(|it| SHOWS_WRITES.contains(&(it.f_type as u32)))
+fn shows_changes(dir: &Path) -> bool {
+    rustix::fs::statfs(dir).is_ok_and(|it| LOCAL.contains(&(it.f_type as u32)))
+        && job_files::times_show_writes(dir)
         && dir.metadata().is_ok_and(|meta| meta.ctime_nsec() != 0)
 }
