@@ -30,7 +30,7 @@ pub use remove::{remove_or_log, remove_tree};
 pub use rewrites::RewriteWatch;
 pub use stamp::{Stamp, now_ns, set_modified_ns};
 pub use trust::times_show_writes;
-pub use writers::{WorkingDirectories, is_appended, is_open_for_writing};
+pub use writers::{WaysIn, is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;

@@ -83,7 +83,10 @@ pub(super) async fn live(
     let began = Instant::now();
     let collected = Box::pin(collect(jobs, run, &ended, round_end, updates)).await?;
     times.storing = began.elapsed();
-    run.context.blobs.note_end(&layout::work_dir(&run.context.home, run));
+    // A job that was cut off has had no time to end what it has started through a daemon.
+    let may_have_remains =
+        !matches!(ended.ending, proto::Ending::Exited { .. }) || prepare::tools::has_used_docker(run);
+    run.context.blobs.note_end(&layout::work_dir(&run.context.home, run), may_have_remains);
     updates.send(AttemptUpdate::Collected(collected, (!is_adopted).then_some(times))).ok()
 }
 

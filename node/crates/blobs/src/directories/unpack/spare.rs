@@ -26,7 +26,7 @@ const TIME_PER_FILE: Duration = Duration::from_micros(50);
 const BYTES_PER_SECOND: f64 = 1e9;
 /// So many files are made in the time that it takes to pass a directory on.
 const FREE_FILES: u32 = 8;
-/// Directories are passed on if their copies would take twice as long as the search for processes that still stand in
+/// Directories are passed on if their copies would take twice as long as the search for what still leads into
 /// them. These are the bounds of that time.
 const WORTH_MIN: Duration = Duration::from_millis(3);
 const WORTH_MAX: Duration = Duration::from_millis(12);
@@ -65,7 +65,7 @@ struct LentDirectory {
     size: CopySize,
     /// When all results of the job were stored.
     ended: Option<Instant>,
-    /// False after an erasure.
+    /// False after an erasure, and if something that the node cannot see may still use the directory.
     may_be_kept: bool,
     /// The stamps for the next daemon, once the job has run for some seconds.
     saved_stamps: Option<RemovedOnDrop>,
@@ -157,11 +157,13 @@ impl BlobStore {
         recycled::give(dir, &files, &touched, owner).map(|()| true)
     }
 
-    /// Notes that the job in `dir` has ended, and that its results are stored. The next job may wait for `dir` now.
-    pub fn note_end(&self, dir: &Path) {
+    /// Notes that the job in `dir` has ended, and that its results are stored. The next job may wait for `dir` now,
+    /// unless this one `may_have_remains`, such as a container.
+    pub fn note_end(&self, dir: &Path, may_have_remains: bool) {
         self.note_last_write(self.checkout_of(dir).as_ref());
         if let Some(lent) = lock(&self.directories.spare.list).lent.get_mut(dir) {
             lent.ended = Some(Instant::now());
+            lent.may_be_kept &= !may_have_remains;
         }
     }
 
@@ -194,9 +196,7 @@ impl BlobStore {
         let all = &self.directories.spare;
         let began = Instant::now();
         let name = works.first().and_then(|work| work.file_name()?.to_str());
-        let open = name
-            .filter(|_| self.is_worth_keeping(works) && shows_changes(parent))
-            .map(job_files::WorkingDirectories::below);
+        let open = name.filter(|_| self.is_worth_keeping(works) && shows_changes(parent)).map(job_files::WaysIn::below);
         let mut list = lock(&all.list);
         // Without a new measurement, one slow search would count for ever.
         list.search_time = if open.is_some() { began.elapsed() } else { list.search_time / 2 };
@@ -205,7 +205,7 @@ impl BlobStore {
             let mut list = lock(&all.list);
             let Some(lent) = list.lent.get_mut(work) else { continue };
             let (tree, checkout, size) = (std::mem::take(&mut lent.tree), lent.checkout.clone(), lent.size);
-            let is_wanted = lent.may_be_kept && size.bytes > 0;
+            let is_wanted = lent.may_be_kept && lent.ended.is_some() && size.bytes > 0;
             drop(list);
             let mut kept = None;
             if is_wanted && open.as_ref().is_some_and(|open| !open.lead_into(work)) {

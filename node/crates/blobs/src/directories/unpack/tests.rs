@@ -130,7 +130,7 @@ fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
             assert_eq!(outputs(&store, &work, &files), outputs(&store, &new, &files), "seed {seed}, turn {turn}");
             let changed = work.join("z/000").metadata().unwrap().ctime_nsec();
             assert!(!is_watched || *first_change.get_or_insert(changed) == changed, "seed {seed}, turn {turn}");
-            store.note_end(&work);
+            store.note_end(&work, false);
             store.keep_spare(&[work], base.path());
             assert!(turn == 0 || is_watched || !store.has_spare(), "seed {seed}, turn {turn}");
         }

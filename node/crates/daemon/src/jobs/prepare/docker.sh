@@ -1,6 +1,8 @@
 # The `docker` of a job. Docker's daemon does not see the fixed path, and would mount a new, empty directory for it.
 # So the sources of mounts get their real paths. Names begin with _, because `-e NAME` passes the job's variables on.
 _real=$FNODE_ATTEMPT_DIR
+# No other job gets this directory then.
+[ -z "$_real" ] || true 2>/dev/null >"$_real/$_mark"
 [ "$_fixed" -ef "$_real" ] || exec "$_docker" "$@"
 
 # Takes the absolute source of a mount.

@@ -10,13 +10,21 @@ use exec::place::ROOT;
 use proto::GroupSpec;
 use rustix::fs::{Access, access};
 
-use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
-use crate::jobs::attempt::layout::MOUNTS_DIR;
+use crate::jobs::attempt::layout::{MOUNTS_DIR, attempt_dir};
+use crate::jobs::{Jobs, LocalAttempt};
 use local::home::Home;
 
 /// Batch scripts often set the variables that end with `_BIND`, which would replace ours.
 const MOUNT_VARIABLES: [&str; 2] = ["APPTAINER_MOUNT", "SINGULARITY_MOUNT"];
+
+/// `docker.sh` makes this file in the directory of its attempt.
+const DOCKER_MARK: &str = "tmp/.fnode-docker";
+
+/// Whether a job has called `docker`. Its containers belong to Docker's daemon, so they can outlive it.
+pub(crate) fn has_used_docker(run: &LocalAttempt) -> bool {
+    attempt_dir(&run.context.home, run.attempt).join(DOCKER_MARK).symlink_metadata().is_ok()
+}
 
 /// Adds the variables that `env` does not have yet.
 pub(super) fn add_variables(jobs: &Jobs, spec: &GroupSpec, user: Option<&User>, env: &mut BTreeMap<String, String>) {
@@ -68,7 +76,10 @@ fn write_docker(own: &Path, real: &str) -> io::Result<()> {
     fs::create_dir_all(own)?;
     fs::write(
         &new,
-        format!("#!/bin/sh\n_docker={docker} _fixed={ROOT} _mounts={MOUNTS_DIR}\n{}", include_str!("docker.sh")),
+        format!(
+            "#!/bin/sh\n_docker={docker} _fixed={ROOT} _mounts={MOUNTS_DIR} _mark={DOCKER_MARK}\n{}",
+            include_str!("docker.sh")
+        ),
     )?;
     [own, &new].iter().try_for_each(|path| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))?;
     fs::rename(new, own.join("docker"))
