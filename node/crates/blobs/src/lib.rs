@@ -36,7 +36,7 @@ pub use directories::watch::TouchedPaths;
 pub use error::{BlobError, PackError, UnpackError};
 pub use store::BlobFiles;
 pub use store::checkpoints::NotedCheckpoint;
-pub use store::export::{SparseWriter, export_blob};
+pub use store::export::{SparseWriter, export_blob, write_sparse_at};
 pub use store::gc::{BlobUsage, Freed, YOUNG};
 pub use store::space::{FreeSpace, RESERVE_BYTES};
 pub use transfer::fetch::{

@@ -1,6 +1,5 @@
 //! Receives and sends the content of files over HTTP. The routes for blobs, versions, workspaces and MLflow use it.
 
-use std::io::Write as _;
 use std::path::Path as FilePath;
 
 use api::blob::{OutputFile, OutputKind};
@@ -8,7 +7,7 @@ use api::error::ErrorBody;
 use axum::body::Body;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::{IntoResponse, Response};
-use blobs::BlobError;
+use blobs::{BlobError, write_sparse_at};
 use daemon::{Home, NodeHandle};
 use futures::StreamExt as _;
 use proto::ContentId;
@@ -42,25 +41,28 @@ pub async fn receive(node: &NodeHandle, body: Body, wanted: Option<ContentId>) -
     let (blobs, home) = (node.blobs().clone(), node.home().clone());
     let mut stream = body.into_data_stream();
     let mut held = Vec::new();
+    let mut len = 0;
     let mut spilled: Option<tempfile::NamedTempFile> = None;
     while let Some(chunk) = stream.next().await {
         let chunk = chunk
             .map_err(|_| ErrorBody::bad_input("the connection ended before the file was complete", "send it again"))?;
         if spilled.is_none() && held.len() + chunk.len() <= IN_MEMORY_MAX {
             held.extend_from_slice(&chunk);
+            len += chunk.len() as u64;
             continue;
         }
         check_room(home.dir(), chunk.len() as u64)?;
         // This write blocks only briefly: the data goes to the page cache and rarely to the disk.
         let file = match &mut spilled {
             Some(file) => file,
-            None => spilled.insert(new_file(&home).and_then(|mut file| {
-                file.write_all(&held).map_err(|source| upload_error(&home, source))?;
+            None => spilled.insert(new_file(&home).and_then(|file| {
+                write_sparse_at(file.as_file(), &held, 0).map_err(|source| upload_error(&home, source))?;
                 held = Vec::new();
                 Ok(file)
             })?),
         };
-        file.write_all(&chunk).map_err(|source| upload_error(&home, source))?;
+        write_sparse_at(file.as_file(), &chunk, len).map_err(|source| upload_error(&home, source))?;
+        len += chunk.len() as u64;
     }
     let stored = blocking(move || match spilled {
         None => {
@@ -68,6 +70,7 @@ pub async fn receive(node: &NodeHandle, body: Body, wanted: Option<ContentId>) -
             Ok::<_, ApiError>((blobs.put_bytes(&held)?, held.len() as u64))
         }
         Some(file) => {
+            file.as_file().set_len(len).map_err(|source| upload_error(&home, source))?;
             let (found, size) = blobs.take_file(file.path())?;
             check_content(wanted, found)?;
             Ok((found, size))

@@ -54,6 +54,29 @@ fn copy(mut from: &File, to: &File, progress: impl Fn(u64)) -> io::Result<()> {
     }
 }
 
+/// Writes `bytes` at `offset`, where the file has nothing yet, and skips the blocks that have only zeros. The caller
+/// sets the length of the file, which a hole at its end does not do.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write_sparse_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    let (mut unwritten, mut start) = (0, 0);
+    while start < bytes.len() {
+        let in_block = ((offset + start as u64) % ZEROS.len() as u64) as usize;
+        let end = bytes.len().min(start + ZEROS.len() - in_block);
+        if has_only_zeros(&bytes[start..end]) {
+            file.write_all_at(&bytes[unwritten..start], offset + unwritten as u64)?;
+            unwritten = end;
+        }
+        start = end;
+    }
+    file.write_all_at(&bytes[unwritten..], offset + unwritten as u64)
+}
+
+pub(crate) fn has_only_zeros(bytes: &[u8]) -> bool {
+    bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
+}
+
 /// Fills an empty file, and leaves holes where its blocks have only zeros. A table for which `numpy.memmap` has reserved
 /// 200 GB then takes no more room than it did in its job.
 pub struct SparseWriter<'a> {
@@ -70,17 +93,7 @@ impl<'a> SparseWriter<'a> {
     /// # Errors
     /// The file cannot be written.
     pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let (mut unwritten, mut start) = (0, 0);
-        while start < bytes.len() {
-            let in_block = ((self.len + start as u64) % ZEROS.len() as u64) as usize;
-            let end = bytes.len().min(start + ZEROS.len() - in_block);
-            if bytes[start..end] == ZEROS[..end - start] {
-                self.file.write_all_at(&bytes[unwritten..start], self.len + unwritten as u64)?;
-                unwritten = end;
-            }
-            start = end;
-        }
-        self.file.write_all_at(&bytes[unwritten..], self.len + unwritten as u64)?;
+        write_sparse_at(self.file, bytes, self.len)?;
         let step = self.len / STEP;
         self.len += bytes.len() as u64;
         if self.len / STEP != step {

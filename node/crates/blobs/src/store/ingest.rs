@@ -10,6 +10,7 @@ use rustix::fs::OFlags;
 
 use crate::error::{BlobError, at};
 use crate::store::BlobFiles;
+use crate::store::export::write_sparse_at;
 use crate::store::tree::{self, WHOLE_MAX};
 use crate::store::writeback::WriteBehind;
 use crate::threads::{in_parallel, lock};
@@ -97,7 +98,7 @@ impl BlobFiles {
             tree::hash_tree(&temp.file, size, &mut writer)
         } else {
             let reservation = self.inner.space.reserve(self.dir(), size)?;
-            let copying = WriteBehind::new(Copying { from: file, to: &temp.file }, &temp.file);
+            let copying = WriteBehind::new(Copying::new(file, &temp.file), &temp.file);
             let hashed = tree::hash_tree(copying, size, &mut writer);
             drop(reservation);
             hashed
@@ -157,16 +158,25 @@ pub(crate) fn ahead<R: Read>(inner: R) -> BufReader<R> {
     BufReader::with_capacity(128 << 10, inner)
 }
 
-/// A reader that writes everything it reads from `from` to `to`.
+/// A reader that fills the empty file `to` with what it reads from `from`. Blocks of zeros become holes, so the caller
+/// must set the length of `to`.
 pub(crate) struct Copying<'a, R> {
-    pub(crate) from: R,
-    pub(crate) to: &'a File,
+    from: R,
+    to: &'a File,
+    len: u64,
+}
+
+impl<'a, R> Copying<'a, R> {
+    pub(crate) fn new(from: R, to: &'a File) -> Self {
+        Self { from, to, len: 0 }
+    }
 }
 
 impl<R: Read> Read for Copying<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.from.read(buffer)?;
-        self.to.write_all(&buffer[..count])?;
+        write_sparse_at(self.to, &buffer[..count], self.len)?;
+        self.len += count as u64;
         Ok(count)
     }
 }

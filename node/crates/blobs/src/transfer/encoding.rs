@@ -9,7 +9,9 @@ use bao_tree::ChunkRanges;
 use bao_tree::iter::BaoChunk;
 use blake3::hazmat::ChainingValue;
 use proto::ContentId;
+use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::store::export::has_only_zeros;
 use crate::store::tree::{BLOCK_BYTES, PAIR_BYTES, hash_leaf, hash_pair, shape};
 
 /// Consecutive parts of an encoded range. The last one is a leaf.
@@ -85,16 +87,26 @@ fn read_pieces(file: &File, mut pieces: Vec<(u64, &mut [u8])>) -> io::Result<()>
     Ok(())
 }
 
-/// Neighbours share one system call.
+/// Neighbours share one system call. Pieces of zeros become holes in `file`, which has its length already.
 pub(super) fn write_pieces(file: &File, mut pieces: Vec<(u64, &[u8])>) -> io::Result<()> {
     pieces.sort_unstable_by_key(|piece| piece.0);
-    for run in pieces.chunk_by(|one, next| one.0 + one.1.len() as u64 == next.0) {
+    for run in pieces.chunk_by(is_continued_by) {
+        // An interrupted transfer may have left other bytes there, so zeros are not only skipped.
+        let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        let len: usize = run.iter().map(|piece| piece.1.len()).sum();
+        if has_only_zeros(run[0].1) && fallocate(file, punch, run[0].0, len as u64).is_ok() {
+            continue;
+        }
         let slices = Vec::from_iter(run.iter().map(|piece| io::IoSlice::new(piece.1)));
-        if rustix::io::pwritev(file, &slices, run[0].0) != Ok(run.iter().map(|piece| piece.1.len()).sum()) {
+        if rustix::io::pwritev(file, &slices, run[0].0) != Ok(len) {
             run.iter().try_for_each(|&(offset, bytes)| file.write_all_at(bytes, offset))?;
         }
     }
     Ok(())
+}
+
+fn is_continued_by(one: &(u64, &[u8]), next: &(u64, &[u8])) -> bool {
+    one.0 + one.1.len() as u64 == next.0 && has_only_zeros(one.1) == has_only_zeros(next.1)
 }
 
 impl RangeVerifier {

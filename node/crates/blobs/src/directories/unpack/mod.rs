@@ -209,14 +209,14 @@ impl Writer<'_> {
             }
             hash_of(ahead(file))
         } else if self.store.is_verified(id, &seen) {
-            // The standard library copies inside the kernel.
-            let copied = io::copy(&mut blob, &mut &*file);
+            let copied =
+                file.set_len(size).and_then(|()| io::copy(&mut ahead(Copying::new(&mut blob, file)), &mut io::sink()));
             if copied.is_ok() && self.store.is_verified(id, &self.store.look_at(id, &blob)?) {
                 return Ok(());
             }
             copied.and_then(|_| hash_from_start(file))
         } else {
-            hash_of(ahead(Copying { from: &mut blob, to: file }))
+            file.set_len(size).and_then(|()| hash_of(ahead(Copying::new(&mut blob, file))))
         };
         let found = found.map_err(at("write", path)).map_err(|error| self.store.full(error, size))?;
         Ok(self.store.judge(id, found, &blob, &seen)?)
