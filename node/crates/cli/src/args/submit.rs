@@ -5,9 +5,12 @@ use std::path::{Path, PathBuf};
 
 use api::options::{JobOption, Options};
 use clap::Args;
+use client::directory::top::SentDirectory;
+use client::error::CliError;
 
 pub(crate) const EXAMPLES: &str = "\
-The job runs in its own copy of DIR, on the node that fits best. Files that match .fnodeignore (gitignore \
+The job runs in its own copy of DIR, on the node that fits best. Without DIR, it gets your whole git repository, and \
+starts where you stand. Files that match .fnodeignore (gitignore \
 syntax), .git, virtual environments and caches are not copied. If DIR has a requirements.txt, pyproject.toml, \
 setup.py or environment.yml, the job gets a Python environment, which each node builds only once.
 
@@ -24,8 +27,9 @@ EXAMPLES:
   fnode submit --no-bundle --wait --propagate -- nvidia-smi";
 
 pub(crate) const RUN_EXAMPLES: &str = "\
-    The job runs in a copy of DIR, and starts where you stand in it. Afterwards DIR has its new, changed and removed files. \
-    A file that you have changed meanwhile stays, and the job's version goes beside it. The exit code is that of the job.
+    The job runs in a copy of DIR or of your git repository, and starts where you stand in it. Afterwards you have its new, \
+    changed and removed files. A file that you have changed meanwhile stays, and the job's version goes beside it. The job \
+    gets a redirected standard input, and its exit code becomes that of this command.
 
 The first word that is neither an option nor a directory begins the command. You can also write -- before it.
 
@@ -33,9 +37,9 @@ Ctrl-C stops the job. If the terminal goes away, the job continues, and fnode jo
 
 EXAMPLES:
   fnode run --gpus 1 python train.py --epochs 10
-  fnode run -i python predict.py < in.jsonl > out.jsonl
+  fnode run python predict.py < in.jsonl > out.jsonl
   fnode run -it python train.py                for breakpoint()
-  fnode run ../.. -- python train.py           from a subdirectory of the project
+  fnode run . -- python train.py               send only this folder of the repository
   fnode run --git -- dvc repro
   fnode run --checkpoint runs --resume-args=--resume -- python train.py";
 
@@ -47,7 +51,7 @@ pub(super) fn for_run(arg: clap::Arg) -> clap::Arg {
 
 #[derive(Debug, Default, Args)]
 pub struct SubmitArgs {
-    /// Directory in which the job runs. The job gets its own copy [default: .]
+    /// Directory in which the job runs. The job gets its own copy [default: the top of the git repository, else .]
     #[arg(value_name = "DIR", conflicts_with = "--no-bundle")]
     pub dir: Option<PathBuf>,
     /// Program and arguments
@@ -81,13 +85,16 @@ pub struct SubmitArgs {
     /// Whether the files of the job come back.
     #[arg(skip)]
     pub is_run: bool,
+    /// Where the user stands, if that is not the working directory. It counts only without `dir`.
+    #[arg(skip)]
+    pub here: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
     #[command(flatten)]
     pub job: SubmitArgs,
-    /// Pass standard input to the job, and keep its standard error apart
+    /// Pass standard input while the job runs. The job then ends with this command
     #[arg(long, short, conflicts_with_all = ["sbatch", "dry_run"])]
     pub interactive: bool,
     /// Give the job a terminal, as debuggers need. This includes --interactive
@@ -133,13 +140,24 @@ fn leads_to_separator(words: &[OsString]) -> bool {
 }
 
 impl SubmitArgs {
+    /// The directory in which the paths of the arguments begin.
     pub fn dir(&self) -> &Path {
-        self.dir.as_deref().unwrap_or(Path::new("."))
+        self.dir.as_deref().or(self.here.as_deref()).unwrap_or(Path::new("."))
+    }
+
+    /// The same, or `None` with `--no-bundle`.
+    pub fn files(&self) -> Option<&Path> {
+        self.options.value("no-bundle").is_none().then(|| self.dir())
     }
 
     /// The directory to send. `None` with `--no-bundle`.
-    pub fn files(&self) -> Option<&Path> {
-        self.options.value("no-bundle").is_none().then(|| self.dir())
+    pub fn sent_directory(&self) -> Result<Option<SentDirectory>, CliError> {
+        self.files().map(|here| SentDirectory::choose(self.dir.as_deref(), here)).transpose()
+    }
+
+    /// The top of that directory.
+    pub fn top(&self) -> Result<Option<PathBuf>, CliError> {
+        Ok(self.sent_directory()?.map(|sent| sent.top))
     }
 }
 

@@ -94,7 +94,7 @@ fn variables(named: &BTreeSet<String>, withheld: &[String]) -> Result<BTreeMap<S
 }
 
 /// The real path of a directory, and the one with links that the shell has for it.
-fn paths_of(dir: &Path) -> Vec<String> {
+pub(super) fn paths_of(dir: &Path) -> Vec<String> {
     let Ok(real) = dir.canonicalize() else { return Vec::new() };
     let of_shell = Path::new(&std::env::var_os("PWD").unwrap_or_default()).join(dir);
     let linked =
