@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use blobs::Outputs;
 use exec::protocol::LOG_MODE;
+use proto::directory::{STANDARD_INPUT_FILE, TEMPORARY_DIR};
 use proto::history::entry::Position;
 use proto::history::record::{AttemptKey, Record, RecordKey, Submitted};
 use proto::model::capacity::{Requirement, Reservation};
@@ -87,6 +88,24 @@ pub(crate) fn has_wrapper(spec: &GroupSpec) -> bool {
     proto::model::sharing::wants_sharing(spec) || proto::image::has_image(spec)
 }
 
+/// Whether the node has written the parameters to `path`. The job finds them at the top, and where it starts.
+pub(crate) fn is_params_file(spec: &GroupSpec, path: &str) -> bool {
+    let is_start = |folder: &str| folder.strip_suffix('/').is_some_and(|it| Some(it) == spec.options.chdir.as_deref());
+    path.strip_suffix(PARAMS_FILE).is_some_and(|folder| folder.is_empty() || is_start(folder))
+}
+
+/// The file with the standard input of the job. Only the first rank has one.
+pub(crate) fn input_path(home: &Home, run: &Run) -> Option<PathBuf> {
+    let has_input = run.spec.options.standard_input.is_some() && run.attempt.node_rank() == 0;
+    has_input.then(|| work_dir(home, run).join(STANDARD_INPUT_FILE))
+}
+
+/// The `TMPDIR` of an attempt. One that release 0.6.0 has started keeps `tmp`.
+pub(crate) fn temporary_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    let [own, earlier] = [TEMPORARY_DIR, "tmp"].map(|name| attempt_dir(home, attempt).join(name));
+    if !own.exists() && earlier.exists() { earlier } else { own }
+}
+
 /// The directory with the files of the job.
 pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
     files_dir(home, run).join("work")
@@ -100,7 +119,7 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
     if let Some(path) = &run.spec.options.checkpoint {
         return work_dir(home, run).join(proto::model::blob::os_path(path));
     }
-    // It is beside `work` and `tmp`, because a job can rename files only within one mount.
+    // It is beside `work` and `TMPDIR`, because a job can rename files only within one mount.
     files_dir(home, run).join(CHECKPOINTS_DIR)
 }
 

@@ -1,11 +1,18 @@
 //! Decides whether a job sees its directory at the fixed path (`exec::place`), and writes that path into its order.
 
+use std::io;
+use std::path::Path;
+
 use exec::place::{REAL_VARIABLE, ROOT};
 use exec::protocol::StartOrder;
-use proto::model::job::WARM_VARIABLE;
+use job_files::JobDirectory;
+use proto::directory::TEMPORARY_DIR;
+use proto::model::job::{StartFailure, WARM_VARIABLE};
 use proto::{GroupSpec, JobRole};
 
-use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
+use crate::error::system;
+use crate::jobs::attempt::home_writes;
+use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, work_dir};
 use crate::jobs::{Jobs, LocalAttempt};
 use local::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR};
 
@@ -31,12 +38,15 @@ pub(crate) fn publish(jobs: &Jobs) {
 /// Replaces the real paths in an order.
 pub(super) fn apply(jobs: &Jobs, run: &LocalAttempt, order: &mut StartOrder) {
     let dir = attempt_dir(&run.context.home, run.attempt).display().to_string();
+    // The runner mounts with the rights of the node, so no job may order that itself.
+    order.env.remove(exec::runner::HomeOverlay::VARIABLE);
     if is_fixed(jobs, &run.spec) {
+        home_writes::observe(jobs, run, order);
         let real = memchr::memmem::Finder::new(&dir);
         for text in order.env.values_mut().chain(&mut order.command) {
             for start in Vec::from_iter(real.find_iter(text.as_bytes())).into_iter().rev() {
                 let below = text[start + dir.len()..].strip_prefix('/').unwrap_or_default();
-                if ["work", "tmp", ARTIFACTS_DIR, CHECKPOINTS_DIR].iter().any(|name| below.starts_with(name)) {
+                if ["work", TEMPORARY_DIR, ARTIFACTS_DIR, CHECKPOINTS_DIR].iter().any(|name| below.starts_with(name)) {
                     text.replace_range(start..start + dir.len(), ROOT);
                 }
             }
@@ -47,8 +57,33 @@ pub(super) fn apply(jobs: &Jobs, run: &LocalAttempt, order: &mut StartOrder) {
         if order.env.contains_key(WARM_VARIABLE) {
             order.env.insert(WARM_ROOT_VARIABLE.to_owned(), ROOT.to_owned());
         }
+    } else {
+        // The client writes the fixed path into arguments that lead into the submitted directory.
+        let (fixed, real) = (format!("{ROOT}/work"), work_dir(&run.context.home, run).display().to_string());
+        for word in order.command.iter_mut().filter(|word| !word.contains(&real)) {
+            *word = word.replacen(&fixed, &real, 1);
+        }
     }
     order.env.insert(REAL_VARIABLE.to_owned(), dir);
+}
+
+/// Programs open the file with the parameters by its name, so it must be where the command starts.
+pub(super) fn copy_params_to_start(run: &LocalAttempt) -> Result<(), StartFailure> {
+    let Some(start) = run.spec.options.chdir.as_deref().filter(|_| !run.spec.params_json.is_empty()) else {
+        return Ok(());
+    };
+    copy_params(&work_dir(&run.context.home, run), &Path::new(start).join(PARAMS_FILE)).map_err(|error| system(&error))
+}
+
+/// An input may have put a link on the way, which must not be followed.
+fn copy_params(work: &Path, to: &Path) -> io::Result<()> {
+    let work = JobDirectory::open(work)?;
+    if work.metadata(to).is_ok() {
+        work.remove(to)?;
+    }
+    let (mut original, mut copy) = (work.read(Path::new(PARAMS_FILE))?, work.create(to, 0o644)?);
+    io::copy(&mut original, &mut copy)?;
+    copy.set_modified(original.metadata()?.modified()?)
 }
 
 /// Call this for a job that has checkpoints or several ranks.

@@ -23,13 +23,12 @@ pub(crate) fn variables(
 ) -> BTreeMap<String, String> {
     let (spec, home, job) = (&run.spec, &run.context.home, run.attempt.job);
     let short = if super::place::is_fixed(jobs, spec) { None } else { jobs.short_paths.make(run.attempt) };
-    let dir = short.unwrap_or_else(|| attempt_dir(home, run.attempt));
+    let temporary = attempt_dir(home, run.attempt).join(proto::directory::TEMPORARY_DIR);
     let job_id = job.to_string();
     let mut env = jobs.programs.variables.clone();
     let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
-    let tmp = text(dir.join("tmp"));
-    let of_account = user.map_or(&jobs.own_home, |user| &user.home).clone();
-    set("HOME", of_account.or_else(|| homes::kept(home, &spec.user, user)).map_or_else(|| tmp.clone(), text));
+    let tmp = text(short.unwrap_or(temporary));
+    set("HOME", homes::of_job(jobs, run).map_or_else(|| tmp.clone(), text));
     if let Some(user) = user {
         set("USER", user.name.clone());
         set("LOGNAME", user.name.clone());
@@ -57,6 +56,10 @@ pub(crate) fn variables(
         api::submit::Choices::of(&spec.env).umask.or(spec.options.writes.as_ref().map(|_| api::submit::USUAL_UMASK))
     {
         set(exec::protocol::UMASK_VARIABLE, format!("{umask:03o}"));
+    }
+    // Any later run may reuse the log of a cached job.
+    if api::submit::Choices::of(&spec.env).has_separate_streams || spec.options.cache.is_some() {
+        set(exec::log_marks::VARIABLE, "1".to_owned());
     }
     set("FNODE_JOB_DIR", text(work));
     set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
@@ -96,7 +99,11 @@ fn add_for_python(jobs: &Jobs, run: &LocalAttempt, work: &Path, env: &mut BTreeM
     let (spec, home) = (&run.spec, &run.context.home);
     // `sitecustomize.py` lets pip install there. Containers and workspaces have their own packages anyway.
     if spec.image.is_none() && !matches!(spec.role, proto::JobRole::Workspace(_)) {
-        let own = attempt_dir(home, run.attempt).join("tmp/.packages").display().to_string();
+        let own = attempt_dir(home, run.attempt)
+            .join(proto::directory::TEMPORARY_DIR)
+            .join(".packages")
+            .display()
+            .to_string();
         env.entry("PATH".to_owned()).or_default().push_str(&format!(":{own}/bin"));
         env.extend([("FNODE_OWN_PACKAGES".to_owned(), own), ("FNODE_PATH".to_owned(), env["PATH"].clone())]);
     }

@@ -11,18 +11,18 @@ use api::submit::{Choices, USUAL_UMASK};
 use blobs::{BlobError, Outputs, PackError};
 use exec::place::{REAL_VARIABLE, ROOT};
 use job_files::JobDirectory;
-use local::home::ARTIFACTS_DIR;
+use local::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR};
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
-use proto::directory::{MODES_FILE, is_of_node};
+use proto::directory::{BESIDE_DIR, MODES_FILE, is_of_node};
 use proto::model::blob::{FileKind, os_path};
 use proto::{Manifest, ManifestFile};
 use rustix::fs::OFlags;
 
 use crate::jobs::LocalAttempt;
-use crate::jobs::attempt::layout::{BESIDE_FILE, MOUNTS_DIR, attempt_dir, note_in_log, noted_files, work_dir};
+use crate::jobs::attempt::layout::{
+    BESIDE_FILE, MOUNTS_DIR, attempt_dir, note_in_log, noted_files, temporary_dir, work_dir,
+};
 
-/// The directory among the outputs that gets the files.
-const BESIDE: &str = "fnode-beside";
 const NAMED_MAX: usize = 5;
 /// The file in the directory of an attempt with the result of [`modes`].
 const NOTED_MODES: &str = ".fnode-modes";
@@ -58,13 +58,16 @@ pub(crate) fn keep_files_beside(run: &LocalAttempt) {
             Choices::of(&run.spec.env).is_run && !entries(ARTIFACTS_DIR).is_empty() && has_named_no_artifact()
         }
         "bin" => entries("bin").iter().any(|it| it != "uv" && !it.to_string_lossy().starts_with("python")),
-        name @ ("series" | "points") => !entries(name).is_empty(),
-        name => !is_of_node(name),
+        "tmp" => !temporary_dir(&run.context.home, run.attempt).ends_with("tmp"),
+        "work" | CHECKPOINTS_DIR | "checkpoint" | exec::share::MARKS => false,
+        // The other entries of the node are files and links.
+        name => !is_of_node(name) || (!name.starts_with(".fnode") && !entries(name).is_empty()),
     });
     if names.is_empty() {
         return;
     }
-    let numbered = std::iter::once(BESIDE.to_owned()).chain((2_u32..).map(|number| format!("{BESIDE}-{number}")));
+    let numbered =
+        std::iter::once(BESIDE_DIR.to_owned()).chain((2_u32..).map(|number| format!("{BESIDE_DIR}-{number}")));
     let place = { numbered }.find(|name| work.join(name).symlink_metadata().is_err()).unwrap_or_default();
     let is_kept = run.spec.keep_outputs
         && !work.is_symlink()
