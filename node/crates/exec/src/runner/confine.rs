@@ -19,6 +19,7 @@ use std::process::{Command, Stdio};
 use libc::{c_int, c_ulong};
 use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags, fstatvfs, openat};
 
+use super::home_overlay::HomeMounts;
 use super::launch::LaunchStep;
 use super::log::note;
 use super::ssh_settings::{self, SYSTEM_SETTINGS};
@@ -189,6 +190,7 @@ impl Confinement {
         may_signal: bool,
         keeps_tag: bool,
         mount: Option<[&CStr; 2]>,
+        home: Option<&HomeMounts>,
     ) -> Result<(), (LaunchStep, c_int)> {
         // SAFETY: these are system calls with descriptors that `self` keeps open. They do not write to memory.
         #[expect(unsafe_code, reason = "runs between clone and exec, where only system calls are allowed")]
@@ -208,6 +210,7 @@ impl Confinement {
                     )?;
                     // What a job of root mounts there must end with it.
                     libc::mount(none, target.as_ptr(), none, libc::MS_SLAVE, none.cast());
+                    home.into_iter().for_each(HomeMounts::mount);
                 }
             }
             if may_signal {

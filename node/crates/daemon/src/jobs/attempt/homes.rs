@@ -8,10 +8,18 @@ use std::{fs, io};
 use rustix::fs::{Access, access};
 
 use crate::jobs::accounts::{self, User};
+use crate::jobs::{Jobs, LocalAttempt};
 use local::home::Home;
 
 /// Maximum length of a user's name that is the name of a directory. Longer ones are hashed.
 const NAME_MAX: usize = 64;
+
+/// `None` if the job has no lasting home.
+pub(crate) fn of_job(jobs: &Jobs, run: &LocalAttempt) -> Option<PathBuf> {
+    let user = run.user();
+    let of_account = user.as_ref().map_or(&jobs.own_home, |user| &user.home).clone();
+    of_account.or_else(|| kept(&run.context.home, &run.spec.user, user.as_ref()))
+}
 
 /// The home of the node's own user, if jobs can write to it. They cannot write to the data directory.
 pub(crate) fn of_node(data: &Home) -> Option<PathBuf> {
