@@ -21,12 +21,13 @@ use crate::output::{Printer, say};
 use crate::submit;
 use crate::submit::sbatch;
 use client::Client;
+use client::directory::top::folder_below;
 use client::error::{CliError, plain};
 use client::fetch::merge::Merge;
 use client::fetch::{Got, bring_back};
 use client::report::clean;
 use client::submit::active_environment::explain_missing;
-use client::submit::path_hints;
+use client::submit::input::StandardInput;
 use client::submit::prepare::WorkKind;
 
 /// The codes of a program that SIGPIPE or SIGTERM has ended.
@@ -41,7 +42,7 @@ struct SubmittedRun<'a> {
     later: String,
     /// With a session, whether that has a terminal.
     session: Option<bool>,
-    is_input_explained: bool,
+    input: StandardInput,
     uses_cache: bool,
     output: Printer,
 }
@@ -63,11 +64,9 @@ pub(crate) fn add_separator(args: &mut Vec<OsString>) {
 pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> Result<Exit, CliError> {
     let session = (args.interactive || args.tty).then_some(args.tty);
     let mut args = args.job;
-    if let Some(below) = args
-        .files()
-        .and_then(path_hints::current_below)
-        .filter(|_| !args.options.has("chdir") && args.sbatch.is_empty())
-    {
+    // A run also starts where its user stands if the directory is named.
+    let below = args.dir.as_deref().and_then(|dir| folder_below(dir, Path::new(".")));
+    if let Some(below) = below.filter(|_| !args.options.has("chdir") && args.sbatch.is_empty()) {
         args.options = args.options.then(&client::options::of_values([("chdir", below.as_str())])?);
     }
     args.is_run = true;
@@ -82,12 +81,20 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
         args.options = client::options::of_values([("on-lost", "fail")])?.then(&args.options);
     }
     let mut request = submit::request(&args)?;
-    let sent =
-        client::submit::prepare_job(&mut client, &mut request, args.files(), WorkKind::Job, output.is_json()).await?;
+    let (top, is_json) = (args.top()?, output.is_json());
+    let sent = client::submit::prepare_job(&mut client, &mut request, top.as_deref(), WorkKind::Job, is_json).await?;
     let sent = sent.map(|sent| sent.files);
-    let dir = args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned());
-    session.map(|_| streams::make_session(&mut request, output.is_json())).transpose()?;
-    let is_input_explained = session.is_some() || streams::warn_about_input(&request.command);
+    let dir = top.map(|top| top.canonicalize().unwrap_or(top)).unwrap_or_default();
+    let home = std::env::home_dir().and_then(|home| local::home::identity_of_folder(&home));
+    Choices::edit(&mut request.env, |it| it.home = home);
+    let input = if session.is_some() {
+        streams::make_session(&mut request, is_json)?;
+        StandardInput::Absent
+    } else {
+        Choices::edit(&mut request.env, |it| it.has_separate_streams = !is_json && streams::are_apart());
+        StandardInput::read()?
+    };
+    input.attach(&mut client, &mut request, sent.as_ref(), is_json).await?;
     let handle = |kind| signal(kind).map_err(|error| CliError::Start(plain(&error)));
     let interrupts = handle(SignalKind::interrupt())?;
     let mut terminations = handle(SignalKind::terminate())?;
@@ -102,7 +109,7 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
         say(&format!("fnode: warning: {}", answer.warning));
     }
     let later = format!("get its files with: fnode job get {id} --to {}", args.dir().display());
-    let run = SubmittedRun { id, dir: &dir, later, session, is_input_explained, uses_cache: request.cache, output };
+    let run = SubmittedRun { id, dir: &dir, later, session, input, uses_cache: request.cache, output };
     let stopper = client.another();
     tokio::select! {
         exit = run.finish(client, sent, interrupts) => return exit,
@@ -153,10 +160,10 @@ impl SubmittedRun<'_> {
             let name = if job.line.name.is_empty() { String::new() } else { clean(&job.line.name, &[]) + " " };
             say(&format!("fnode: the job {name}{node}{}{files}", follow::how(&job)));
             explain_missing(&mut client, &job).await;
-            crate::jobs::metrics_hint::say_once(&mut client, &job).await;
         }
-        if !self.is_input_explained {
-            streams::explain_missing_input(&mut client, &job).await;
+        if self.input.is_missed() {
+            say("fnode: the job has run without its standard input, which has come after its start; pass that with -i");
+            return Ok(Exit::Failed);
         }
         Ok(if is_stopped { Exit::Interrupted } else { follow::exit_of(&job, true) })
     }
@@ -185,6 +192,7 @@ impl SubmittedRun<'_> {
         }
         let merge = Merge::new(client, &job, self.dir, sent).await?.after_run();
         let got = bring_back(client, self.id, merge, self.output.is_json()).await?;
+        client::fetch::home::move_in(client, &job, self.dir).await?;
         Ok((job, Some(got)))
     }
 
@@ -220,8 +228,6 @@ impl SubmittedRun<'_> {
 
 /// Adds what `run` asks for and `submit` does not.
 pub(crate) fn complete(request: &mut SubmitRequest) -> Result<(), CliError> {
-    let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
-    request.shared_directory |= has_nodes && !Choices::of(&request.env).has_separate_directories;
     Choices::edit(&mut request.env, |it| it.is_run = true);
     // A batch script can ask for an array.
     api::options::entrances::RUN.check_request(request, "").map_err(CliError::Refused)

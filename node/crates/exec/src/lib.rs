@@ -11,6 +11,7 @@ pub mod file_stats;
 pub mod footprint;
 pub mod inventory;
 mod link;
+pub mod log_marks;
 pub mod memory;
 pub mod namespaces;
 pub mod place;

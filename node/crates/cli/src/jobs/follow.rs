@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
+use exec::log_marks::{JobStream, LogSplitter, without_marks};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use serde::Serialize;
@@ -42,7 +43,7 @@ pub struct LogStart {
     pub(crate) since_unix_ms: u64,
     pub(crate) attempt: String,
     pub(crate) rank: u32,
-    /// Whether the lines of the node go to standard error.
+    /// Whether the errors of the job and the lines of the node go to standard error.
     pub(crate) separates_notes: bool,
 }
 
@@ -77,6 +78,7 @@ struct LogPosition {
     /// Whether the last output had no line break at the end.
     is_line_open: bool,
     notes: Option<NoteFilter>,
+    streams: LogSplitter,
 }
 
 /// Server-sent events of the cluster. Only their arrival is used.
@@ -443,7 +445,11 @@ async fn print_log(
             None => print_data(position, &data[known..], output)?,
         }
     }
-    tail.iter().try_for_each(|tail| print_data(position, &proto::text::progress::last_states(tail), output))?;
+    if let Some(tail) = tail {
+        print_data(position, &proto::text::progress::last_states(&without_marks(&tail)), output)?;
+    }
+    let (stream, rest) = position.streams.finish();
+    print_stream(position, stream, &rest, output)?;
     position.notes.iter_mut().try_for_each(NoteFilter::finish)?;
     if output.is_json() && !position.carried.is_empty() {
         let rest = std::mem::take(&mut position.carried);
@@ -453,10 +459,20 @@ async fn print_log(
 }
 
 fn print_data(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), CliError> {
+    position.streams.split(data).iter().try_for_each(|(stream, data)| print_stream(position, *stream, data, output))
+}
+
+fn print_stream(position: &mut LogPosition, stream: JobStream, data: &[u8], output: Printer) -> Result<(), CliError> {
+    let Some(last) = data.last() else { return Ok(()) };
     FetchLine::clear();
-    position.is_line_open = data.last().map_or(position.is_line_open, |last| *last != b'\n');
+    position.is_line_open = *last != b'\n';
     match &mut position.notes {
         _ if output.is_json() => print_part(position, data, output),
+        Some(_) if stream == JobStream::Errors => {
+            // The job goes on without a reader of its errors.
+            let _ = std::io::stderr().write_all(data);
+            Ok(())
+        }
         Some(notes) => notes.print(data),
         None => write_out(data),
     }

@@ -1,11 +1,9 @@
-//! The standard streams of `fnode run`: with `-i` and `-t` they are a session, and without them a run says when it has
-//! needed one.
-
-use std::io::IsTerminal as _;
+//! The standard streams of `fnode run`. With `-i` and `-t` they are a session. Otherwise, the job gets a copy of the input
+//! (`client::submit::input`), and its log has both outputs (`exec::log_marks`).
 
 use api::error::ErrorCode;
+use api::job::JobDetails;
 use api::job::session::SHELL_COMMAND;
-use api::job::{JobDetails, JobStatus};
 use api::submit::SubmitRequest;
 
 use crate::jobs::follow;
@@ -15,8 +13,6 @@ use client::error::CliError;
 use client::submit::active_environment::last_lines;
 use client::{Client, segment};
 
-/// Without arguments, these read their program from standard input.
-const INTERPRETERS: [&str; 8] = ["bash", "sh", "zsh", "python", "python3", "ipython", "R", "julia"];
 /// Number of the last lines of a log that have the notes of its node.
 const NOTES_MAX: u32 = 20;
 
@@ -75,32 +71,10 @@ pub(super) async fn stop(client: &mut Client, id: &str) -> Result<(), CliError> 
     }
 }
 
-/// Warns if a job without a session will miss its input. Returns whether it did.
-pub(super) fn warn_about_input(command: &[String]) -> bool {
-    let stdin = std::io::stdin();
-    if !stdin.is_terminal() && rustix::io::ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0) {
-        say("fnode: warning: the job gets no standard input; pass it with: fnode run -i");
-    } else if matches!(command, [program] if INTERPRETERS.contains(&program.as_str())) {
-        say(&format!(
-            "fnode: warning: {} gets no input, and ends at once; type into it with: fnode run -it",
-            command[0]
-        ));
-    } else {
-        return false;
-    }
-    true
-}
-
-/// Names the option that a job without a session has missed.
-pub(super) async fn explain_missing_input(client: &mut Client, job: &JobDetails) {
-    // The writer of a pipe may have been slower than the submission.
-    if warn_about_input(&[]) || job.line.state != JobStatus::Failed {
-        return;
-    }
-    let log = last_lines(client, &job.line.id, NOTES_MAX).await.unwrap_or_default();
-    if log.contains("BdbQuit") || log.contains("(Pdb)") {
-        say("fnode: the debugger has no terminal; give it one with: fnode run -it");
-    } else if log.contains("EOFError: EOF when reading a line") {
-        say("fnode: the job has asked for input; pass it with fnode run -i, or type it with fnode run -it");
+/// Whether standard output and standard error are different files. Otherwise, one pipe keeps the order of their lines.
+pub(super) fn are_apart() -> bool {
+    match (rustix::fs::fstat(std::io::stdout()), rustix::fs::fstat(std::io::stderr())) {
+        (Ok(output), Ok(errors)) => (output.st_dev, output.st_ino) != (errors.st_dev, errors.st_ino),
+        _ => true,
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::ContainerPlan;
 use super::engine::{EngineError, QUERY_MAX};
+use crate::place::ROOT;
 
 /// Places of the system, of package managers and of temporary files.
 const NO_RESULTS: [&str; 12] = [
@@ -48,7 +49,7 @@ fn lost_files<'a>(diff: &'a str, mounts: &[&Path]) -> Vec<&'a Path> {
         let is_mount = mounts.iter().any(|mount| mount.starts_with(path));
         let is_cache =
             path.iter().any(|name| name.as_encoded_bytes().starts_with(b".") || CACHES.iter().any(|it| name == *it));
-        let is_of_system = NO_RESULTS.iter().any(|place| path.starts_with(place));
+        let is_of_system = NO_RESULTS.iter().any(|place| path.starts_with(place)) && !path.starts_with(ROOT);
         if kind != "D" && !is_directory && !is_mount && !is_cache && !is_of_system {
             lost.push(path);
         }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::engine::{Engine, EngineKind};
 use super::{COMMAND, TAG};
+use crate::log_marks;
 use crate::protocol::{Account, JobOrder, Rights, StartOrder};
 
 /// The variable of the supervisor that contains the plan.
@@ -39,6 +40,9 @@ pub struct ContainerPlan {
     pub user: Account,
     /// `None`: the working directory of the image.
     pub directory: Option<PathBuf>,
+    /// The file with the standard input.
+    #[serde(default)]
+    pub input: Option<PathBuf>,
     pub mounts: Vec<Mount>,
     pub cpu_milli: u32,
     /// 0: no limit.
@@ -81,6 +85,7 @@ impl ContainerPlan {
     #[must_use]
     pub fn into_order(self, exe: &str, job: StartOrder, mut own: BTreeMap<String, String>) -> JobOrder {
         own.extend(job.env.iter().map(|(name, value)| (format!("{INSIDE}{name}"), value.clone())));
+        own.extend(job.env.get_key_value(log_marks::VARIABLE).map(|(name, value)| (name.clone(), value.clone())));
         own.insert(PLAN_VARIABLE.to_owned(), serde_json::to_string(&self).unwrap_or_default());
         let command = [&[exe.to_owned(), COMMAND.to_owned()], job.command.as_slice()].concat();
         // The limit is for the container, and not for the processes of the engine.
@@ -147,6 +152,7 @@ impl ContainerPlan {
             options.push(format!("--mount=type=bind,source={source},target={target}{mode}"));
         }
         options.extend(self.directory.iter().map(|directory| format!("--workdir={}", directory.display())));
+        options.extend(self.input.iter().map(|_| "--interactive".to_owned()));
         options.extend(self.no_entrypoint.then(|| "--entrypoint=".to_owned()));
         match self.ports {
             Some((outside, inside)) => options.extend([
@@ -239,6 +245,7 @@ mod tests {
             no_entrypoint: false,
             user: Account { uid: 1_000, gid: 100, groups: Vec::new() },
             directory: None,
+            input: None,
             mounts: Vec::new(),
             cpu_milli: 1_000,
             memory_bytes: 0,

@@ -124,6 +124,9 @@ async fn run(
     let mut start = plan.engine.command(&["start", "--attach"]);
     // Rootless Podman has two processes. If the first dies, the second gets SIGTERM, which is not meant for the job.
     start.args((plan.engine.kind == EngineKind::Podman).then_some("--sig-proxy=false"));
+    if let Some(input) = &plan.input {
+        start.arg("--interactive").stdin(job_files::open(input, rustix::fs::OFlags::RDONLY, 0).map_err(failed)?);
+    }
     let client = start.arg(&plan.name).process_group(0).spawn().map_err(failed)?;
     let mut supervisor = Supervisor {
         plan,
@@ -217,7 +220,8 @@ impl Supervisor<'_> {
             processes::tree(first).iter().flat_map(|row| sockets::of_process(row.id.pid)).collect::<Vec<_>>().join("\n")
         };
         if text != self.sockets {
-            let temporary = report_path(&self.plan.home, self.plan.attempt).with_file_name("tmp");
+            let temporary =
+                report_path(&self.plan.home, self.plan.attempt).with_file_name(proto::directory::TEMPORARY_DIR);
             let directory = job_files::JobDirectory::open(&temporary)?;
             let _ = directory.remove(Path::new(DRAFT));
             let mut file = directory.create(Path::new(DRAFT), 0o644)?;

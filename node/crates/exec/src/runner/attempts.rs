@@ -8,7 +8,6 @@
 //! attempt has ended when all its processes have exited.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -365,7 +364,7 @@ impl AttemptTable {
         let place = ProcessMarks {
             tag: self.tags.next(),
             cgroup: cgroup.as_ref().map(Cgroup::procs),
-            log: log.as_ref().map(AsFd::as_fd),
+            log: log.as_ref().map(super::job_logs::LogEnds::both),
             ..ProcessMarks::default()
         };
         let (tag, started_unix_ms) = (place.tag, unix_ms());

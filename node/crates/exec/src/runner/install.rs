@@ -103,6 +103,7 @@ fn install(order: &InstallOrder, command: &[OsString]) -> io::Result<ExitStatus>
             environment: &variables.collect::<Result<Vec<_>, _>>()?,
             directory: &CString::new(order.directory.as_os_str().as_bytes())?,
             mount: None,
+            home: None,
             stdout: io::stdout().as_fd(),
             stderr: io::stderr().as_fd(),
             tag: super::tags::of_installation(),

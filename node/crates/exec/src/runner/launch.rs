@@ -12,6 +12,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
 use libc::{c_char, c_int, c_void};
 
 use super::confine::Confinement;
+use super::home_overlay::HomeMounts;
 use crate::protocol::Account;
 
 /// Size of the child's stack. The child makes only a few system calls, so most of it is never used.
@@ -29,6 +30,8 @@ pub(super) struct Launch<'a> {
     pub(super) directory: &'a CStr,
     /// A directory, and the path at which only this process sees it.
     pub(super) mount: Option<[&'a CStr; 2]>,
+    /// It needs `mount`.
+    pub(super) home: Option<&'a HomeMounts>,
     pub(super) stdout: BorrowedFd<'a>,
     pub(super) stderr: BorrowedFd<'a>,
     /// The tag of the attempt, stored as the limit of file locks. Linux has ignored this limit since version 2.4, so it
@@ -79,6 +82,7 @@ struct RawLaunch<'a> {
     environment: *const *const c_char,
     directory: *const c_char,
     mount: Option<[&'a CStr; 2]>,
+    home: Option<&'a HomeMounts>,
     stdout: RawFd,
     stderr: RawFd,
     tag: Option<u64>,
@@ -117,6 +121,7 @@ pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched,
         environment: environment.as_ptr(),
         directory: launch.directory.as_ptr(),
         mount: launch.mount,
+        home: launch.home,
         stdout: launch.stdout.as_raw_fd(),
         stderr: launch.stderr.as_raw_fd(),
         tag: launch.tag,
@@ -201,7 +206,13 @@ fn become_program(plan: &mut RawLaunch<'_>) -> (LaunchStep, c_int) {
                 let limit = libc::rlimit { rlim_cur: tag, rlim_max: tag };
                 check(LaunchStep::Limits, libc::setrlimit(libc::RLIMIT_LOCKS, &raw const limit))?;
             }
-            plan.confinement.enter(plan.account.is_some(), plan.may_signal, plan.tag.is_some(), plan.mount)?;
+            plan.confinement.enter(
+                plan.account.is_some(),
+                plan.may_signal,
+                plan.tag.is_some(),
+                plan.mount,
+                plan.home,
+            )?;
             if let Some(account) = plan.account {
                 let (groups, user, group) = (&account.groups, account.uid, account.gid);
                 let set = |result: i64| check(LaunchStep::User, if result < 0 { -1 } else { 0 });

@@ -14,7 +14,7 @@ use super::{Attempt, AttemptTable, Cgroup, Phase};
 use crate::memory::{MemoryUse, ResidentSizes};
 use crate::process::{TICKS_PER_SECOND, raw_pid, read_row, signal};
 use crate::protocol::{JobOrder, Started};
-use crate::runner::job_logs::JobLogs;
+use crate::runner::job_logs::{JobLogs, LogEnds};
 use crate::runner::log::unix_ms;
 use crate::runner::sys::Reaped;
 use crate::runner::tags::kill_tagged;
@@ -80,7 +80,7 @@ impl Reuse {
         // is still its own.
         let _ = kill_process(raw_pid(process.pid)?, Signal::CONT);
         let log = logs.open(order).ok()?;
-        if self.idle[at].reusable.hand_over(&plan, log.as_ref().map(|log| log.as_fd())).is_none() {
+        if self.idle[at].reusable.hand_over(&plan, log.as_ref().map(LogEnds::both)).is_none() {
             self.kill_idle(|idle| idle.reusable.process == process);
             return None;
         }

@@ -14,6 +14,7 @@ use rustix::fs::{Access, FallocateFlags, access, fallocate};
 use rustix::io::Errno;
 
 use super::confine::Confinement;
+use super::home_overlay::HomeMounts;
 use super::launch::{Launch, LaunchStep, Stack, launch};
 use crate::place::{ROOT, real};
 use crate::process::{now_ticks, read_row};
@@ -53,7 +54,7 @@ pub(super) struct ProcessMarks<'a> {
     /// The same for the agent of a session.
     pub(super) session_socket: Option<BorrowedFd<'a>>,
     /// Replaces both outputs of the order (`job_logs.rs`).
-    pub(super) log: Option<BorrowedFd<'a>>,
+    pub(super) log: Option<[BorrowedFd<'a>; 2]>,
 }
 
 /// A started process.
@@ -91,7 +92,9 @@ impl Spawner {
         let (stdout, stderr) =
             if place.log.is_some() { (None, None) } else { outputs(order, rights.account.as_ref())? };
         let null = self.null.as_fd();
-        let stdout = place.log.or(stdout.as_ref().map(File::as_fd)).unwrap_or(null);
+        let stdout = stdout.as_ref().map_or(null, File::as_fd);
+        let stderr = stderr.as_ref().map_or(if order.stderr == order.stdout { stdout } else { null }, File::as_fd);
+        let [stdout, stderr] = place.log.unwrap_or([stdout, stderr]);
         // A server belongs to no attempt. Its jobs write their own markers over this one.
         let marker = if place.server_socket.is_some() { "-".repeat(MARKER_ROOM) } else { order.attempt.to_string() };
         let is_job = place.server_socket.is_none() && place.session_socket.is_none();
@@ -106,6 +109,8 @@ impl Spawner {
         let score =
             if order.memory_limit_bytes > 0 || is_supervisor { OOM_SCORE_RESERVED } else { OOM_SCORE_UNRESERVED };
         let oom_score = (score > self.own_oom_score).then(|| score.to_string());
+        // Two overlays cannot share their files, so a session sees the home of the machine.
+        let home = is_job.then(|| HomeMounts::of(order)).flatten();
         let before = now_ticks();
         let launched = launch(
             &mut self.stack,
@@ -115,8 +120,9 @@ impl Spawner {
                 environment: &texts.environment,
                 directory: &texts.directory,
                 mount: texts.mount.as_ref().map(|paths| paths.each_ref().map(CString::as_c_str)),
+                home: home.as_ref(),
                 stdout: place.server_socket.or(place.session_socket).unwrap_or(stdout),
-                stderr: stderr.as_ref().map_or(if order.stderr == order.stdout { stdout } else { null }, File::as_fd),
+                stderr,
                 tag: place.tag,
                 cgroup: place.cgroup,
                 oom_score: oom_score.as_deref(),

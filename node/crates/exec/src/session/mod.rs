@@ -6,6 +6,7 @@
 mod agent;
 mod editors;
 mod frame;
+pub mod input;
 mod login;
 mod process;
 mod shell;
@@ -91,6 +92,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         match words.as_slice() {
             [kind @ (AGENT | CONTAINER_AGENT)] => agent::run(*kind == CONTAINER_AGENT).await,
             ["shell", ..] => shell::run(&args[1..]).await,
+            [input::WITH_INPUT, path, ..] => input::execute(path, &args[2..]),
             [sshd::SERVER, user, public_key] => sshd::serve(user, public_key),
             [sshd::LOGIN, server] => Err(sshd::log_in(server)),
             _ => Err(io::Error::other("this command is internal; use fnode shell or fnode exec")),

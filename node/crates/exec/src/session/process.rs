@@ -62,7 +62,7 @@ impl SessionProcess {
             Err(error) => {
                 let (name, end) = (command.first().map_or("", String::as_str), order.map_or("\n", |_| "\r\n"));
                 let line = format!("fnode: cannot run {name:?} in the job: {}{end}", plain(&error));
-                let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
+                let code = exit_code_of_failure(&error);
                 for frame in [SessionFrame::Errors(line.into_bytes()), SessionFrame::Exit(code)] {
                     // The channel is empty.
                     let _ = unsent.try_send(frame);
@@ -156,6 +156,11 @@ impl SessionProcess {
         signal_group(self.group, Signal::HUP);
         signal_group(self.group, Signal::CONT);
     }
+}
+
+/// What a shell exits with if it cannot start a program.
+pub(super) fn exit_code_of_failure(error: &io::Error) -> u8 {
+    if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
 
 fn log(frame: &SessionFrame, is_logged: bool) {

@@ -81,7 +81,7 @@ impl ReusableProcess {
     }
 
     /// Gives the next job to the process. If this fails, no code of the job has run.
-    pub(in crate::runner) fn hand_over(&self, plan: &WarmPlan<'_>, log: Option<BorrowedFd<'_>>) -> Option<()> {
+    pub(in crate::runner) fn hand_over(&self, plan: &WarmPlan<'_>, log: Option<[BorrowedFd<'_>; 2]>) -> Option<()> {
         let message = plan.message(self.process.pid, false)?;
         send(&self.socket, &message, log, None).ok().map(drop)
     }

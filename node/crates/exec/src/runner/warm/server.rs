@@ -122,15 +122,15 @@ fn socket_pair() -> Option<(OwnedFd, OwnedFd)> {
     socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).ok()
 }
 
-/// Sends a job with the descriptors of its log and of its own socket.
+/// Sends a job with the descriptors of its two outputs and of its own socket.
 pub(super) fn send(
     to: &OwnedFd,
     message: &[u8],
-    log: Option<BorrowedFd<'_>>,
+    log: Option<[BorrowedFd<'_>; 2]>,
     socket: Option<&OwnedFd>,
 ) -> Result<usize, Errno> {
-    let files: Vec<_> = log.into_iter().chain(socket.map(OwnedFd::as_fd)).collect();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let files: Vec<_> = log.into_iter().flatten().chain(socket.map(OwnedFd::as_fd)).collect();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(&files)) {
         return Err(Errno::NOBUFS);
