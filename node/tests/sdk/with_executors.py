@@ -97,6 +97,19 @@ class Joblib(Lab):
         """
         self.assertEqual(self.check(script), ["[[5.0, 3.0], [6.0, 3.0], [7.0, 3.0]]"] * 2)
 
+    def test_a_call_reads_a_global_mapped_array_and_cannot_write_to_its_copy(self):
+        script = """
+            import foundations, numpy
+            def total(): return float(out.sum())
+            def fill(): out[0] = 5
+            if __name__ == "__main__":
+                out = numpy.memmap("../rows", dtype="f8", mode="w+", shape=(3,))
+                out[:] = 2
+                with foundations.Executor() as pool:
+                    print(pool.submit(total).result(), pool.submit(fill).exception())
+        """
+        self.assertEqual(self.check(script), ["6.0 assignment destination is read-only"])
+
     def test_a_grid_search_uses_the_lab_and_sends_its_array_once(self):
         script = """
             import atexit, foundations.joblib, joblib, numpy

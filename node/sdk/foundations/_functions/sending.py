@@ -445,7 +445,8 @@ class _CallPickler(pickler.Pickler):
             shipment.shares_parameters |= id(value) in shipment.parameters
         elif cls.__name__ == "Parameter":
             shipment.parameters[id(value)] = value
-        if shipment.examined and (cls in _LOCKS or libraries.is_generator(value)):
+        is_mapped = cls.__name__ == "memmap" and value.mode in ("r+", "w+")
+        if shipment.examined and (cls in _LOCKS or is_mapped or libraries.is_generator(value)):
             shipment.in_globals[id(value)] = value
         if cls in _LOCKS and id(value) in shipment.in_globals:
             return _LOCKS[cls], ()
@@ -453,10 +454,10 @@ class _CallPickler(pickler.Pickler):
             shipment.reach(value)
         elif issubclass(cls, pathlib.Path) and shipment.project.relative(str(value)) is not None:
             return pathlib.Path, (str(value),)
-        elif shipment.examined and cls.__name__ == "memmap" and value.mode in ("r+", "w+"):
-            _console.warning_once(
-                f"Jobs get a copy of the memmap `{shipment.examined[1]}`. What they write there is lost."
-            )
+        elif is_mapped and id(value) in shipment.in_globals:
+            # A job has only a copy, so a write would be lost. This function returns a view that refuses writes.
+            numpy = sys.modules["numpy"]
+            return numpy.broadcast_to, (numpy.asarray(value), value.shape)
         return super().reducer_override(value)
 
 
