@@ -241,7 +241,8 @@ fn the_command_line_and_the_embedded_files_stand_beside_the_daemon() {
         let folder = entry.expect("a folder that was just listed can be read").path();
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).expect("a crate has a manifest");
         let is_above_cli = ["foundations", "slurm"].iter().any(|name| folder.ends_with(name));
-        let is_of_cli = is_above_cli || ["cli", "client", "merge", "local", "api"].iter().any(|name| folder.ends_with(name));
+        let is_of_cli =
+            is_above_cli || ["cli", "client", "merge", "local", "api"].iter().any(|name| folder.ends_with(name));
         let is_banned = |name: &&str| {
             ["assets", "foundations", "slurm"].contains(name)
                 || (*name == "cli" && !is_above_cli)

@@ -10,15 +10,23 @@ use crate::model::blob::FileKind;
 pub const ORDER_FILE: &str = ".fnode.order";
 /// An output with the permissions that a manifest cannot hold, by path, as JSON.
 pub const MODES_FILE: &str = ".fnode.modes";
+/// A file of a bundle with the standard input of its job.
+pub const STANDARD_INPUT_FILE: &str = ".fnode.input";
 /// Marks a folder that a fetch has made. Bundles leave it out.
 pub const FETCHED_MARK: &str = ".fnode-fetched";
 
 /// A file beside the directory of a job. Its JSON has the path of each input, with the directory of the store that is
 /// mounted there, or an empty text. Inputs that are in place begin with `./`.
 pub const INPUTS_FILE: &str = ".fnode-inputs";
+/// The `TMPDIR` of a job, beside its directory. Programs use `../tmp` for their own files.
+pub const TEMPORARY_DIR: &str = ".fnode-tmp";
+/// The folder among the outputs of a job with what it has written beside its directory.
+pub const BESIDE_DIR: &str = "fnode-beside";
+/// The folder among the outputs of a job with what it has written into a home that is not its user's.
+pub const HOME_DIR: &str = "fnode-home";
 /// What a node puts beside the directory of a job.
 const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-report ended given gpu-share-exceeded \
-    gpu-share-unenforced linked log log.times marks note paused points pruned restored runtime_info series tmp track warned work";
+    gpu-share-unenforced linked log log.times marks note paused points pruned restored runtime_info series track warned work";
 
 /// Whether a file only carries the permissions, the readers or the times of the others. Users get those, and never see the file.
 #[must_use]

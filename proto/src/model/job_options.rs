@@ -113,6 +113,8 @@ options! {
     optional_steps: Vec<JobId>,
     /// The variables of its user's shell. There is one, until a change adds the present shell for the node to merge.
     shell: Vec<ShellRef>,
+    /// The content id of [`crate::directory::STANDARD_INPUT_FILE`] in its bundle, if its command reads that.
+    standard_input: String,
 }
 
 /// The variable of a secret, and its user if the name has the form `VARIABLE@USER`.

@@ -174,7 +174,7 @@ options! {
         "engine" "ENGINE" => optional!(engine, |it| values::word(it, "dask or ray"), word_text),
         /// Give all nodes one working directory, as on a shared file system. Training code usually expects this
         "shared-directory" => flag!(shared_directory = true),
-        /// Give each node its own copy of the directory. Without one of the two, fnode run shares, and fnode submit warns
+        /// Give each node its own copy of the directory. Without one of the two, a job that has files shares them
         "separate-directories" => choice!(has_separate_directories),
         /// Fail if no rank computes or writes for this time; none: never [default: 10m]
         "hang-timeout" "DURATION" => optional!(hang_timeout_s, values::seconds_or_none, seconds_text),
@@ -222,7 +222,7 @@ options! {
         "files" "PATTERN" => list!(files, values::file_pattern, String::clone),
         /// File or directory that the job makes. It is absent at the start, and the job fails without it; repeatable
         "writes" "PATH" => list!(writes, values::written_path, String::clone),
-        /// Start the command in this directory of DIR. The paths in other options stay relative to DIR
+        /// Start the command in this subdirectory. The paths in other options do not follow it
         "chdir" "PATH" => optional!(chdir, values::subdirectory, String::clone),
         /// Send .git too, for programs that ask git. Nothing is copied back into it
         "git" => choice!(has_git),

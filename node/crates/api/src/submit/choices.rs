@@ -70,6 +70,19 @@ pub struct Choices {
     /// In a rerun of some jobs of an array: the id of that array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs: Option<String>,
+    /// The folder of the repository in which the user stood, if no directory was named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
+    /// The content id of the standard input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standard_input: Option<String>,
+    /// The user has sent standard output and standard error to different files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_separate_streams: bool,
+    /// The inode of the user's home, and when it was made, in nanoseconds. A node with another home keeps what the job
+    /// writes there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<(u64, Option<u64>)>,
 }
 
 impl Choices {

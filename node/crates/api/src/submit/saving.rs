@@ -109,6 +109,7 @@ impl SubmitRequest {
             extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),
             build_env: Some(self.build_env.clone()).filter(|all| !all.is_empty()),
             shell: (!self.shell.is_empty()).then(|| self.shell.iter().map(Into::into).collect()),
+            standard_input: super::Choices::of(&self.env).standard_input,
             array_limit: parse_array(&self.array)?.1,
             ..self.node_options()?
         };

@@ -148,6 +148,7 @@ async fn derive(
     }
     earlier::add_inputs(node, &mut spec, &request.job_inputs, earlier).await?;
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
+    check_input(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
     reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;
     Ok(spec)
@@ -164,6 +165,17 @@ fn check_start(spec: &GroupSpec, files: Option<&Manifest>) -> Result<(), ErrorBo
         format!("the submitted files have no directory {path}"),
         "correct --chdir, or see .fnodeignore",
     ))
+}
+
+/// A job that has read standard input must not run again without it.
+fn check_input(spec: &GroupSpec, files: Option<&Manifest>) -> Result<(), ErrorBody> {
+    let Some(wanted) = &spec.options.standard_input else { return Ok(()) };
+    let file = files.and_then(|all| all.get(proto::directory::STANDARD_INPUT_FILE));
+    if file.and_then(proto::results::content).is_some_and(|content| content.to_string() == *wanted) {
+        return Ok(());
+    }
+    let message = "the job has a standard input, which these files lack";
+    Err(ErrorBody::bad_input(message, "keep its files, or give the input to fnode run again"))
 }
 
 /// Checks that the checkpoint directory can be made among the files of a job.
