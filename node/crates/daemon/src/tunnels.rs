@@ -20,7 +20,7 @@ use tokio_util::either::Either;
 use crate::error::NodeError;
 use crate::handle::NodeHandle;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::attempt_dir;
+use crate::jobs::attempt::layout::temporary_dir;
 use crate::peer_messages::{read_message, write_message};
 
 const SOCKET_NAME: &str = "http.sock";
@@ -82,7 +82,7 @@ async fn connect(jobs: &Jobs, job: JobId) -> io::Result<UnixStream> {
 
 /// Connects to the socket `name` in the `$TMPDIR` of an attempt.
 pub(crate) async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId, name: &str) -> io::Result<UnixStream> {
-    let directory = JobDirectory::open(&attempt_dir(&jobs.context.home, attempt).join("tmp"))?;
+    let directory = JobDirectory::open(&temporary_dir(&jobs.context.home, attempt))?;
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
     let socket = directory.socket(Path::new(name))?;
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?;

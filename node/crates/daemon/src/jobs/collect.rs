@@ -174,7 +174,7 @@ fn outputs(run: &LocalAttempt, result: &AttemptFinished, has_save: bool) -> Resu
             note_in_log(run, &format!("output not stored: {path} (it has credentials)"));
         }
         // The node has written the parameters file, so it is not an output.
-        is_secret || path == layout::PARAMS_FILE || (has_save && run.spec.options.is_saved(path))
+        is_secret || layout::is_params_file(&run.spec, path) || (has_save && run.spec.options.is_saved(path))
     };
     let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
     let early = EarlyResults::begin(run);

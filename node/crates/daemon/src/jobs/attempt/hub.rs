@@ -9,7 +9,7 @@ use std::{fs, io};
 use api::version::hub::{HubCopy, MAIN};
 use proto::model::job::StartFailure;
 
-use super::layout::attempt_dir;
+use super::layout::temporary_dir;
 use crate::error::{NodeError, system};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::versions::Polled;
@@ -26,7 +26,7 @@ pub(crate) async fn make_cache(jobs: &Jobs, run: &LocalAttempt) -> Result<Option
     if models.is_empty() {
         return Err(StartFailure::System("the record of its model from the Hub is gone; submit a new job".to_owned()));
     }
-    let cache = attempt_dir(&run.context.home, run.attempt).join("tmp/.hub");
+    let cache = temporary_dir(&run.context.home, run.attempt).join(".hub");
     fill(&cache, models).map_err(|error| system(&error))?;
     Ok(Some((CACHE_VARIABLE.to_owned(), cache.display().to_string())))
 }

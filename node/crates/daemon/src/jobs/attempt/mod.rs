@@ -6,6 +6,7 @@ mod end_requests;
 pub(crate) mod extensions;
 pub(crate) mod frameworks;
 pub(crate) mod gpu_use;
+pub(crate) mod home_writes;
 pub(crate) mod homes;
 pub(crate) mod hub;
 pub(crate) mod layout;

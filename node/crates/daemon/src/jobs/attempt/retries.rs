@@ -47,5 +47,5 @@ pub(crate) async fn until_stored<T>(run: &LocalAttempt, ended: &Ended, work: imp
 
 /// They are no outputs, and may be what fills the disk. Blocks.
 pub(crate) fn remove_temporary_files(run: &LocalAttempt) {
-    let _ = job_files::remove_tree(layout::attempt_dir(&run.context.home, run.attempt).join("tmp"));
+    let _ = job_files::remove_tree(layout::temporary_dir(&run.context.home, run.attempt));
 }

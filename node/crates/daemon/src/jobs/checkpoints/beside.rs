@@ -19,7 +19,7 @@ use super::store::make_links_relative;
 use super::submitted;
 use crate::bundle::read_manifest;
 use crate::jobs::LocalAttempt;
-use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, work_dir};
+use crate::jobs::attempt::layout::{attempt_dir, is_params_file, note_in_log, work_dir};
 use local::home::ARTIFACTS_DIR;
 
 /// Programs write their best model right after a save. The checkpoint waits this long until such a file is closed.
@@ -94,7 +94,7 @@ impl OtherOutputs {
         };
         let began = Instant::now();
         loop {
-            let (mut files, _) = walk(dir, |path| !run.spec.options.is_saved(path) && path != PARAMS_FILE);
+            let (mut files, _) = walk(dir, |path| !run.spec.options.is_saved(path) && !is_params_file(&run.spec, path));
             files.retain(|path, file| !is_submitted(path, file) && !has_git_credentials(dir, path));
             if let Some(name) = keep_fitting(&mut files, saved_bytes).first() {
                 self.warn(run, &format!("{name}, because the other outputs are too large or too many"));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::replica::{CONFIG_VARIABLE, CONTAINER_PORT_VARIABLE, ReplicaConfig, ReplicaKind, expand};
+use proto::directory::TEMPORARY_DIR;
 use proto::image::Image;
 use proto::model::job::StartFailure;
 use proto::version::from_text;
@@ -60,7 +61,9 @@ pub(in crate::jobs) async fn wrap(
     let has_no_files = if proxy.is_some() { spec.bundle.is_none() } else { local.has_directory && !has_files(spec) };
     let keeps_directory = start.command.is_empty() || has_no_files;
     if let Some(environment) = spec.environment.as_ref().filter(|_| !keeps_directory) {
-        start.command.splice(..0, ["sh", "-c", INSTALL, &environment.path].map(str::to_owned));
+        let folder = spec.options.chdir.as_ref().map(|folder| format!("{folder}/")).unwrap_or_default();
+        let list = proto::model::blob::relative_target(&folder, &environment.path);
+        start.command.splice(..0, ["sh", "-c", INSTALL, &list].map(str::to_owned));
     }
     let plan = ContainerPlan {
         engine,
@@ -70,7 +73,8 @@ pub(in crate::jobs) async fn wrap(
         image: local.id,
         no_entrypoint: image.no_entrypoint || (is_own_program && proxy.is_none()),
         user,
-        directory: (!keeps_directory).then(|| start.cwd.clone()),
+        directory: (!keeps_directory).then(|| layout::start_dir(spec, &start.cwd)),
+        input: layout::input_path(&run.context.home, run),
         mounts: with_shared(run, mounts(jobs, run, kept_home).map_err(|error| system(&error))?),
         cpu_milli: spec.requirement.cpu_milli,
         memory_bytes: start.memory_limit_bytes,
@@ -223,10 +227,11 @@ fn mounts(jobs: &Jobs, run: &LocalAttempt, kept_home: Option<PathBuf>) -> std::i
     std::fs::create_dir_all(&artifacts)?;
     let mut readable = vec![dir.clone(), home.run(), home.sdk(), home.blobs(), jobs.programs.exe.clone()];
     readable.extend(jobs.programs.containers.config.mounts.iter().cloned());
-    let placed = [work.clone(), dir.join("tmp"), artifacts.clone(), dir.join(local::home::CHECKPOINTS_DIR)].into_iter();
+    let placed =
+        [work.clone(), dir.join(TEMPORARY_DIR), artifacts.clone(), dir.join(local::home::CHECKPOINTS_DIR)].into_iter();
     let placed =
         placed.filter(|real| real.exists()).filter_map(|real| Some((real.clone(), exec::place::fixed(&real)?)));
-    let writable = [work.clone(), dir.join("tmp"), track, artifacts, home.cache()];
+    let writable = [work.clone(), dir.join(TEMPORARY_DIR), track, artifacts, home.cache()];
     let saves = run.spec.options.checkpoint.is_none().then(|| checkpoint_dir(home, run));
     let writable = writable.into_iter().chain(saves).chain(kept_home);
     let same = |is_writable| move |path: PathBuf| Mount { source: path.clone(), target: path, is_writable };
@@ -242,7 +247,7 @@ fn mounts(jobs: &Jobs, run: &LocalAttempt, kept_home: Option<PathBuf>) -> std::i
         .chain(writable.map(same(true)))
         .chain(beside);
     // Images that keep their own working directory find the files of the job here.
-    let fixed = [(work, "/job".into()), (dir.join("tmp"), TEMPORARY.into())].into_iter().chain(placed);
+    let fixed = [(work, "/job".into()), (dir.join(TEMPORARY_DIR), TEMPORARY.into())].into_iter().chain(placed);
     Ok(mounts.chain(fixed.map(|(source, target)| Mount { source, target, is_writable: true })).collect())
 }
 

@@ -220,7 +220,7 @@ impl LiveListing {
             }
             (LiveKind::Link(target), Some(FileKind::Link(given))) => target == given,
             (LiveKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
-            _ => path == layout::PARAMS_FILE,
+            _ => path.rsplit('/').next() == Some(layout::PARAMS_FILE),
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) fn make_dirs(jobs: &Jobs, run: &LocalAttempt) -> Result<(), StartFail
             job_files::repair_directory(&home.jobs().canonicalize()?)?;
             std::fs::create_dir_all(&dir)
         })?;
-        std::fs::create_dir_all(dir.join("tmp"))?;
+        std::fs::create_dir_all(dir.join(proto::directory::TEMPORARY_DIR))?;
         // A bundle is unpacked elsewhere and then renamed to this path, which must not exist then.
         if run.spec.bundle.is_none() {
             std::fs::create_dir_all(work_dir(home, run))?;
@@ -71,7 +71,7 @@ pub(super) fn give_to_user(run: &LocalAttempt) -> Result<(), StartFailure> {
         if !run.context.blobs.give_recycled(&work)? {
             accounts::give(&work, &account)?;
         }
-        for name in [dir.join("tmp"), layout::artifacts_dir(&run.context.home, run.attempt)] {
+        for name in [dir.join(proto::directory::TEMPORARY_DIR), layout::artifacts_dir(&run.context.home, run.attempt)] {
             accounts::give(&name, &account)?;
         }
         accounts::give(&checkpoint_dir(&run.context.home, run), &account)?;

@@ -3,6 +3,7 @@
 
 mod directory;
 mod doubts;
+mod from_start;
 pub(crate) mod inherited;
 mod missing;
 mod order;
@@ -72,6 +73,7 @@ pub(super) async fn files(
     let (shared, sources) = start_files::unpack(jobs, run, &earlier).await?;
     env.extend(sources.map(|hash| (extensions::SOURCES_VARIABLE.to_owned(), hash.to_string())));
     directory::write_params(spec, &work_dir(&run.context.home, run))?;
+    place::copy_params_to_start(run)?;
     let restore = async { meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await };
     env.extend(run.fetching("its checkpoint", restore).await?);
     shared.link(run)?;

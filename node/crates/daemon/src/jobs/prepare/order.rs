@@ -49,9 +49,15 @@ fn on_host(jobs: &Jobs, run: &LocalAttempt, extra: BTreeMap<String, String>) -> 
     let command = command(jobs, spec, &env, user.is_some());
     // The process that waits for an external process must be allowed to pass signals on to it.
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
+    let mut command = meeting::launched(jobs, spec, trials::with_params_path(command, spec, &cwd));
+    // The supervisor of a container opens the file itself.
+    if let Some(input) = layout::input_path(&run.context.home, run).filter(|_| !proto::image::has_image(spec)) {
+        let (exe, input) = (jobs.programs.exe.display().to_string(), input.display().to_string());
+        command.splice(..0, [exe, exec::session::COMMAND.into(), exec::session::input::WITH_INPUT.into(), input]);
+    }
     let mut start = StartOrder {
         attempt: run.attempt,
-        command: meeting::launched(jobs, spec, trials::with_params_path(command, spec, &cwd)),
+        command,
         cwd: if layout::has_wrapper(spec) { cwd } else { layout::start_dir(spec, &cwd) },
         env,
         stdout: output.clone(),

@@ -12,6 +12,7 @@ use std::sync::Mutex;
 
 use exec::protocol::JOBS_DIR;
 use proto::AttemptId;
+use proto::directory::TEMPORARY_DIR;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rustix::fs::{Mode, OFlags, symlinkat};
 use rustix::process::geteuid;
@@ -24,7 +25,7 @@ use local::home::Home;
 const PARENTS: [&str; 2] = ["/dev/shm", "/tmp"];
 /// The Python package knows this prefix (`_home.py`).
 const PREFIX: &str = ".fn";
-/// Numbers of random characters in the names. With them, `/dev/shm/.fnDIR/LINK/tmp` has 30 bytes.
+/// Numbers of random characters in the names. With them, `/dev/shm/.fnDIR/LINK` has 26 bytes.
 const DIR_CHARS: usize = 5;
 const LINK_CHARS: usize = 8;
 const DIR_MODE: u32 = 0o711;
@@ -49,7 +50,7 @@ impl ShortPaths {
         Self { home, dir: Mutex::new(last) }
     }
 
-    /// A new short path of the attempt's directory, which must exist. `None` if no link can be made.
+    /// A new short path of the attempt's `TMPDIR`, which must exist. `None` if no link can be made.
     pub(crate) fn make(&self, attempt: AttemptId) -> Option<PathBuf> {
         let mut dir = lock(&self.dir);
         if let Some(Ok(path)) = dir.as_ref().map(|dir| dir.link(attempt)) {
@@ -113,7 +114,7 @@ impl LinkDir {
 
     fn link(&self, attempt: AttemptId) -> io::Result<PathBuf> {
         let name = random_name(LINK_CHARS);
-        symlinkat(format!("{JOBS_DIR}/{}", attempt.file_name()), &self.file, name.as_str())?;
+        symlinkat(format!("{JOBS_DIR}/{}/{TEMPORARY_DIR}", attempt.file_name()), &self.file, name.as_str())?;
         Ok(self.path.join(name))
     }
 }

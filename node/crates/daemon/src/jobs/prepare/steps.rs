@@ -72,6 +72,7 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<Earlie
         }
         for (member, record) in &source.jobs {
             let files = outputs_for(jobs, &run.spec.user, job, record).await?;
+            let files = super::from_start::outputs(jobs, job, files).await?;
             earlier.inputs.push(linked(jobs, &input, *member, files)?);
         }
         let path = input.directory();

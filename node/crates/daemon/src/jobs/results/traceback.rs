@@ -72,7 +72,7 @@ pub(crate) fn note_remedy(jobs: &Jobs, run: &crate::jobs::LocalAttempt, ending: 
 fn tail(jobs: &Jobs, attempt: AttemptId) -> io::Result<String> {
     let start = layout::log_len(&layout::log_path(&jobs.context.home, attempt)).saturating_sub(TAIL_BYTES);
     let tail = masks::read_log(&jobs.context.home, attempt, start, TAIL_BYTES as usize, true)?;
-    Ok(String::from_utf8_lossy(&tail).into_owned())
+    Ok(String::from_utf8_lossy(&exec::log_marks::without_marks(&tail)).into_owned())
 }
 
 fn copy_to_track(jobs: &Jobs, attempt: AttemptId) -> io::Result<()> {

@@ -89,7 +89,7 @@ fn zones(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder) -> Zones {
     run.spec.requirement.data.iter().for_each(|path| zones.set(path, Zone::Data));
     for root in [ROOT.to_owned(), path_text(&attempt_dir(home, run.attempt))] {
         zones.set(&root, Zone::Ignored);
-        zones.set(&format!("{root}/tmp"), Zone::Ignored);
+        zones.set(&format!("{root}/{}", proto::directory::TEMPORARY_DIR), Zone::Ignored);
         zones.set(&format!("{root}/work"), Zone::Inside);
         // Datasets and models are part of the key.
         for input in proto::version::inputs(&run.spec).iter().filter(|it| !it.path.starts_with('.')) {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::system;
 use crate::jobs::attempt::frameworks;
-use crate::jobs::attempt::layout::attempt_dir;
+use crate::jobs::attempt::layout::temporary_dir;
 use crate::jobs::attempt::ranks::{ask, until};
 use crate::jobs::attempt::rendezvous::{self, RoundPlace};
 use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
@@ -130,7 +130,7 @@ pub(crate) async fn restore_and_meet(
         !(name.ends_with("_IFNAME") || name.starts_with("OMP_")) || !jobs.programs.variables.contains_key(name)
     });
     if !meeting.key.is_empty() {
-        let path = attempt_dir(&run.context.home, run.attempt).join("tmp").join("engine.pem");
+        let path = temporary_dir(&run.context.home, run.attempt).join("engine.pem");
         let written = job_files::append_to(&path, LOG_MODE).and_then(|mut file| file.write_all(meeting.key.as_bytes()));
         written.map_err(|error| system(&error))?;
         env.insert("FNODE_ENGINE_KEY".to_owned(), path.display().to_string());
@@ -140,8 +140,9 @@ pub(crate) async fn restore_and_meet(
 
 /// The command with the launcher of the Python package in front of it, if the job needs that.
 pub(crate) fn launched(jobs: &Jobs, spec: &GroupSpec, command: Vec<String>) -> Vec<String> {
-    let below =
-        spec.options.chdir.iter().filter(|_| crate::jobs::attempt::layout::has_wrapper(spec) && !command.is_empty());
+    // A container has its own working directory, because its entry point would get the words of a shell.
+    let is_shared = proto::model::sharing::wants_sharing(spec) && !proto::image::has_image(spec);
+    let below = spec.options.chdir.iter().filter(|_| is_shared);
     let enter: Vec<_> =
         below.flat_map(|path| ["sh", "-c", r#"cd "./$0" && exec "$@""#, path]).map(str::to_owned).collect();
     [enter, with_launcher(jobs, spec, command)].concat()

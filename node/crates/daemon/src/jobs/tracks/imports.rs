@@ -129,7 +129,8 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     if imports.has_ended || started_unix_ms == 0 || !has_logs(run) {
         return Ok(());
     }
-    let mut roots = vec![("", work_dir(home, run)), ("$TMPDIR", attempt_dir(home, run.attempt).join("tmp"))];
+    let mut roots =
+        vec![("", work_dir(home, run)), ("$TMPDIR", crate::jobs::attempt::layout::temporary_dir(home, run.attempt))];
     if run.spec.options.checkpoint.is_none() {
         let aside = Some(ended_dir(home, run)).filter(|dir| dir.exists());
         roots.push((CHECKPOINT_TITLE, aside.unwrap_or_else(|| checkpoint_dir(home, run))));
