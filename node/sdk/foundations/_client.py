@@ -285,7 +285,7 @@ class Client:
 
     def log(self, job_id: str) -> bytes:
         """The output of the job's latest attempt until now."""
-        return self._send("GET", "/jobs/{}/log".format(segment(job_id)), None, self._timeout_s).read()
+        return without_marks(self._send("GET", "/jobs/{}/log".format(segment(job_id)), None, self._timeout_s).read())
 
     def follow_log(self, job_id: str, attempt: str = "", offset: int = 0, after_attempt: str = "", rank: int = 0) -> Response:
         """The output of an attempt, until the attempt ends. The header `ATTEMPT_HEADER` contains the id of the attempt.
@@ -358,6 +358,11 @@ def _own_transport() -> Transport:
     from ._laptop.transport import shared
 
     return shared()
+
+
+def without_marks(log: bytes) -> bytes:
+    """Removes the marks between the two streams of a job (``exec/src/log_marks.rs``). A terminal shows none."""
+    return log.replace(b"\x1b[10;10;010m", b"").replace(b"\x1b[10;010;10m", b"")
 
 
 def segment(text: str) -> str:

@@ -111,8 +111,8 @@ class Pipeline:
         flags = _program.options(**{"from": [start_at] if isinstance(start_at, str) else [*start_at]})
         flags += _program.options(restart=restart) + submit_options.words(submit_options.check("retry", options), True)
         with contextlib.ExitStack() as stack:
-            if isinstance(fresh, Mapping):
-                directory = directory or os.getcwd()
+            if isinstance(fresh, Mapping) and not directory:
+                flags += _program.options(dir=os.getcwd(), here=True)
             source = fresh if isinstance(fresh, bool) else stack.enter_context(_as_file(fresh))
             flags += _program.options(fresh=source, param=_pairs(params), dir=directory)
             self._info = _program.run("pipeline", "retry", self._id_to_change(), *flags)
@@ -142,12 +142,13 @@ def run(
 
     :param definition: the path of a YAML file, or a dictionary with the same keys.
     :param params: values for the parameters of the definition.
-    :param directory: the code of the steps. The default is the directory of the file, or else the current one.
+    :param directory: the code of the steps. The default is the git repository around the file, or around the current
+        directory.
     :raises CommandError: the definition has a mistake, or the node has refused a step.
     """
-    if isinstance(definition, Mapping):
-        directory = directory or os.getcwd()
     flags = _program.options(param=_pairs(params), name=name, project=project, dir=directory)
+    if isinstance(definition, Mapping) and not directory:
+        flags += _program.options(dir=os.getcwd(), here=True)
     with _as_file(definition) as path:
         end.note_submission()
         return Pipeline(_program.run("pipeline", "run", path, *flags))

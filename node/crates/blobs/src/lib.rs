@@ -25,6 +25,7 @@ pub use directories::archive::{Archived, archive};
 pub use directories::decoded::SharedBundle;
 pub use directories::git_ignored::GitVariables;
 pub use directories::ignore_files::is_ignored;
+pub use directories::left_out::is_left_out;
 pub use directories::manifests::{DATA_FILES_MAX, VERSION_FILES_MAX, fits_version, is_small_enough};
 pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped, modes_of_job};
 pub use directories::private_files::{DiskPrivacy, SharedPatterns, private_file_sources, tells_private_files};

@@ -22,7 +22,7 @@ use cli::exit::Exit;
 use cli::output::say;
 use cli::submit::request;
 use client::error::CliError;
-use client::submit::{environment, slips};
+use client::submit::environment;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -130,9 +130,6 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
     let files = paths.into_iter().map(|path| ManifestFile { path, kind: kind.clone() }).collect();
     let manifest = Manifest { files, removed: Vec::new() };
     manifest.check().map_err(|error| CliError::Wrong(error.to_string()))?;
-    if !args.command.iter().any(|word| word.starts_with('/') || word.contains("=/") || word.contains("..")) {
-        slips::find_in(args.dir(), &request).inspect(|slip| say(&format!("fnode: warning: {slip}")));
-    }
     let (environment, note) = environment(&manifest, args.dir(), &request)?;
     note.inspect(|note| say(&format!("fnode: {note}")));
     request.set_files(String::new(), environment, None);

@@ -49,8 +49,8 @@ pub fn sdk_request(args: impl Iterator<Item = OsString>) -> ExitCode {
             .map(|config| (config.parallel_stages == Some(true)).to_string())
             .map_err(AtlasError::from),
         "submit" | "prepare" => match serde_json::from_reader(std::io::stdin().lock()) {
-            Ok(submission) if name == "prepare" => prepare(submission, path).map(|job| job.to_string()),
-            Ok(submission) => submit(submission, path).map(|job| json!(job).to_string()),
+            Ok(submission) if name == "prepare" => prepare(at(submission, path), path).map(|job| job.to_string()),
+            Ok(submission) => submit(at(submission, path), path).map(|job| json!(job).to_string()),
             Err(error) => return unknown(&format!("the submission is invalid: {error}")),
         },
         "plan" => match serde_json::from_reader(std::io::stdin().lock()) {
@@ -72,6 +72,11 @@ pub fn sdk_request(args: impl Iterator<Item = OsString>) -> ExitCode {
 fn unknown(what: &str) -> ExitCode {
     say(&format!("fnode: {what}"));
     Exit::Usage.into()
+}
+
+/// The package gives a directory that its caller has named as an absolute path.
+fn at(submission: Submission, directory: &Path) -> Submission {
+    Submission { is_here: directory == Path::new("."), ..submission }
 }
 
 fn submit(submission: Submission, directory: &Path) -> Result<SubmittedJob, AtlasError> {

@@ -50,6 +50,9 @@ pub(crate) struct Submission {
     /// Further options of `fnode submit`, each as `--name=value`.
     #[serde(default)]
     pub(crate) options: Vec<String>,
+    /// Whether the directory is only where the caller stands. The job then gets the repository around it.
+    #[serde(skip)]
+    pub(crate) is_here: bool,
 }
 
 /// What the job runs, and which configuration belongs to it.
@@ -91,6 +94,7 @@ pub(crate) struct SubmittedJob {
 #[derive(Debug, PartialEq)]
 struct JobRequest {
     directory: PathBuf,
+    is_here: bool,
     project: String,
     params: Option<AtlasParams>,
     memory_bytes: u64,
@@ -142,6 +146,7 @@ impl Submission {
             process_stores: ObjectStores::default(),
             params: None,
             options: Vec::new(),
+            is_here: false,
         }
     }
 
@@ -162,7 +167,8 @@ impl Submission {
         request.place(client, task.chosen(config.as_deref()), console).await?;
         let args = arguments(&request)?;
         let mut prepared = submit::request(&args)?;
-        let sent = client::submit::prepare_job(client, &mut prepared, args.files(), WorkKind::Sweep, false).await?;
+        let sent =
+            client::submit::prepare_job(client, &mut prepared, args.top()?.as_deref(), WorkKind::Sweep, false).await?;
         add_root_to_python_path(&mut prepared);
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
@@ -264,6 +270,7 @@ impl Submission {
             environment: environment(config, std::env::var(CACHE_MODE).is_ok_and(|mode| !mode.is_empty())),
             stores,
             options: self.options,
+            is_here: self.is_here,
             directory,
         })
     }
@@ -435,7 +442,7 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
         client.home().display()
     ));
     let mut job = submit::request(&args)?;
-    let sent = client::submit::prepare_job(client, &mut job, args.files(), WorkKind::Job, false).await?;
+    let sent = client::submit::prepare_job(client, &mut job, args.top()?.as_deref(), WorkKind::Job, false).await?;
     add_root_to_python_path(&mut job);
     let submitted = submit::submitted(client::submit::post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref());
     if !submitted.answer.warning.is_empty() {
@@ -474,7 +481,8 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     let options = of_values(configured.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))))?
         .then(&of_words(&given)?);
     let mut args = SubmitArgs {
-        dir: Some(request.directory.clone()),
+        dir: (!request.is_here).then(|| request.directory.clone()),
+        here: Some(request.directory.clone()),
         command: request.command.clone(),
         options,
         ..SubmitArgs::default()
@@ -639,6 +647,7 @@ mod tests {
     #[test]
     fn an_invalid_submission_gives_a_single_line() {
         let request = |project: &str| JobRequest {
+            is_here: false,
             stores: ObjectStores { archive: Some("s3://lab/x".to_owned()), cache_store: None },
             directory: PathBuf::from("/x"),
             project: project.to_owned(),

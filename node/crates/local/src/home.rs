@@ -222,3 +222,11 @@ impl Home {
         self.0.join("daemon.log")
     }
 }
+
+/// The inode of a folder, and when it was made, in nanoseconds. Two machines that share the folder see the same values.
+#[must_use]
+pub fn identity_of_folder(path: &Path) -> Option<(u64, Option<u64>)> {
+    let meta = path.metadata().ok()?;
+    let birth = meta.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    Some((std::os::unix::fs::MetadataExt::ino(&meta), birth.and_then(|since| since.as_nanos().try_into().ok())))
+}

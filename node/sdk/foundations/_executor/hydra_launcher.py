@@ -56,7 +56,7 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
         for future in cast(Iterator[JobFuture], as_completed(futures)):
             log.info(f"\t#{first + futures.index(future)} has ended; see: fnode logs {future.job_id}")
             if is_own and future.job_id:
-                _fetch_outputs(future.job_id, remote_dir.as_posix())
+                _fetch_outputs(future.job_id, pool.submitter.job.get("chdir") or ".", remote_dir.as_posix())
     finally:
         pool.terminate()
     return [_job_return(*ended) for ended in zip(futures, configs)]
@@ -129,12 +129,12 @@ def _job_return(future: Any, config: Any) -> Any:
     return returned
 
 
-def _fetch_outputs(job_id: str, folder: str) -> None:
+def _fetch_outputs(job_id: str, start: str, folder: str) -> None:
     client, route = _client.default(), f"/jobs/{_client.segment(job_id)}/files"
     try:
         # Links come last, so that nothing is written through one.
         for file in sorted(client.request("GET", route)["files"], key=lambda it: it["kind"] == "link"):
-            path = file["path"]
+            path = posixpath.relpath(file["path"], start)
             is_inside = not posixpath.relpath(path, folder).startswith("..") and path != outcome.FILE
             if not is_inside:
                 continue
@@ -147,6 +147,6 @@ def _fetch_outputs(job_id: str, folder: str) -> None:
                 os.makedirs(path, exist_ok=True)
             else:
                 with open(path, "wb") as copy:
-                    copy.writelines(client.download(f"{route}/{_client.segment(path)}"))
+                    copy.writelines(client.download(f"{route}/{_client.segment(file['path'])}"))
     except (DaemonError, OSError) as error:
         log.warning(f"The outputs of job {job_id} were not copied: {error}; get them with: fnode job get {job_id}")

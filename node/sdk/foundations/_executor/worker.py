@@ -48,7 +48,8 @@ def main() -> None:
     _is_worker, _directory = True, os.getcwd()
     script.directory = _directory
     rank = int(os.getenv("RANK") or os.getenv("NODE_RANK") or 0) if os.environ.pop(RANKS_VARIABLE, "") else 0
-    path, pid = os.path.abspath(outcome.file_of(rank)), None if script.is_repetition else os.getpid()
+    path = os.path.join(os.environ.get("FNODE_JOB_DIR", _directory), outcome.file_of(rank))
+    pid = None if script.is_repetition else os.getpid()
     results: List[Any] = []
     try:
         for function, (args, kwargs) in _receive():

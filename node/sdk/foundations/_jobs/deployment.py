@@ -263,7 +263,7 @@ class _LogReader:
         for piece in response.chunks:
             self._report_start()
             self._offset += len(piece)
-            yield piece
+            yield _client.without_marks(piece)
         if self._attempt:
             self._previous_attempt, self._attempt, self._offset = self._attempt, "", 0
 

@@ -46,7 +46,7 @@ def submit(
 
     :param scheduler_config: name of a file in ``config/submission/``. It may choose a node or a pool. The
         default is ``scheduler``, which needs no file.
-    :param job_directory: path of the directory. The default is the working directory.
+    :param job_directory: path of the directory. The default is the git repository around the working directory.
     :param job_dir: an older name of `job_directory`.
     :param project_name: name of the project. In a submitted job or a workspace, the default is its project. Elsewhere,
         it comes from ``fnode.toml``, the setting ``default_project``, or the name of the directory.
@@ -120,7 +120,7 @@ def deploy(
         With ``local``, or a file that contains ``job_deployment_env: local``, the function returns when the job has
         ended. Otherwise, it returns when the job is accepted.
     :param entrypoint: path of a script in the directory, or its name as a module: ``package.module``.
-    :param job_directory: path of the directory. The default is the working directory.
+    :param job_directory: path of the directory. The default is the git repository around the working directory.
     :param params: parameters of the job, as for `submit`.
     :returns: the job.
     :raises ConfigurationError, NoDaemonError, SubmissionError: like `submit`.
@@ -148,7 +148,7 @@ def submit_task(
     """Submits a task with the program `fnode`, which also reads the configuration files.
 
     :param task: a ``Task`` of ``node/crates/foundations/src/submission.rs``.
-    :param directory: path of the directory. The default is the working directory.
+    :param directory: path of the directory. The default is the git repository around the working directory.
     :param values: the result of `_config.job_values`.
     :param options: further options of ``fnode submit``.
     :raises ConfigurationError, NoDaemonError, SubmissionError: like `submit`.
@@ -163,7 +163,7 @@ def submit_task(
     from .._functions import script
 
     script.note_submission()
-    job = _program.request("submit", os.fspath(directory or os.curdir), body)
+    job = _program.request("submit", os.path.abspath(directory) if directory else os.curdir, body)
     return Deployment(job["id"], job["project"], job["is_local"])
 
 

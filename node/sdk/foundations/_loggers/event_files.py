@@ -33,7 +33,7 @@ class _EventFile:
 
     def __init__(self, file: Any, path: str) -> None:
         self._file = file
-        temporary = os.path.join(os.path.dirname(os.environ["FNODE_TRACK"]), "tmp")
+        temporary = os.path.join(os.path.dirname(os.environ["FNODE_TRACK"]), ".fnode-tmp")
         self._is_inside = "://" not in path and (is_inside_job(path) or is_inside(path, temporary))
         self._copy: BinaryIO | None = None
         if not self._is_inside and "tfevents" in os.path.basename(path):

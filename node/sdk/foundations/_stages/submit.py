@@ -40,6 +40,6 @@ def submit_graph(last: Stage, params: Dict[str, Any], job_name: Optional[str], p
     try:
         task = {"stages": {"command": ["python", "-m", "foundations._stages", filename]}}
         name = "".join(filter(str.isprintable, str(job_name or "stages of " + last.function_name())))[:_NAME_MAX]
-        return submit_task(task, directory, options=[FORMAT_OPTION, "--name=" + name])
+        return submit_task(task, options=[FORMAT_OPTION, "--name=" + name])
     finally:
         os.unlink(path)

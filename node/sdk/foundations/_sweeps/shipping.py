@@ -91,7 +91,9 @@ def receive(stream: Optional[int] = None) -> Any:
     if text.endswith(_FILE_ENDING) and _JOB_VARIABLE in os.environ and not os.path.exists(text):
         from .. import _client
 
-        data = b"".join(_client.default().download("/jobs/{}/bundle/{}".format(os.environ[_JOB_VARIABLE], text)))
+        top = os.path.realpath(os.environ.get("FNODE_JOB_DIR", os.curdir))
+        path = _client.segment(os.path.relpath(text, top))
+        data = b"".join(_client.default().download("/jobs/{}/bundle/{}".format(os.environ[_JOB_VARIABLE], path)))
     elif text.endswith(_FILE_ENDING):
         with open(text, "rb") as file:
             data = file.read()

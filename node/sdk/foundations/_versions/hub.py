@@ -96,7 +96,7 @@ def _with_right_cache(function: Callable[..., Any]) -> Callable[..., Any]:
             if is_snapshot and given.get("allow_patterns") and not given.get("dry_run"):
                 _fetch_left_out(root, given)
         # After a warm start, the default may be the cache of an earlier job.
-        elif str(given.get("cache_dir") or constants.HF_HUB_CACHE).endswith("/tmp/.hub"):
+        elif str(given.get("cache_dir") or constants.HF_HUB_CACHE).endswith("/.fnode-tmp/.hub"):
             given["cache_dir"] = os.environ.get("FNODE_USUAL_HUB_CACHE") or constants.HUGGINGFACE_HUB_CACHE
         before = _IS_IN_SNAPSHOT.set(is_snapshot or _IS_IN_SNAPSHOT.get())
         try:

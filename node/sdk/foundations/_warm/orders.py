@@ -22,7 +22,7 @@ def receive_job(control: _socket.socket) -> Tuple[str, List[str], Dict[str, str]
     :returns: the directory, the command, the job's own variables, and the socket on which further jobs arrive.
     """
     while True:
-        message, attached, _, _ = control.recvmsg(_MESSAGE_MAX, _socket.CMSG_SPACE(8))
+        message, attached, _, _ = control.recvmsg(_MESSAGE_MAX, _socket.CMSG_SPACE(12))
         if not message:
             os._exit(0)
         files = [descriptor for _, _, data in attached for descriptor in memoryview(data).cast("i")]
@@ -35,9 +35,9 @@ def receive_job(control: _socket.socket) -> Tuple[str, List[str], Dict[str, str]
             logs, socket = files, None
             if variables.pop(_SOCKET_VARIABLE, None):
                 logs, socket = files[:-1], _socket.socket(fileno=os.dup2(files[-1], _SOCKET_DESCRIPTOR, False))
-            for log in logs:
-                os.dup2(log, 1)
-                os.dup2(log, 2)
+            if logs:
+                os.dup2(logs[0], 1)
+                os.dup2(logs[-1], 2)
             return directory, rest[: int(count)], variables, socket
         finally:
             for descriptor in files:

@@ -113,7 +113,7 @@ class ReusableProcess:
         os.chdir(directory)
         self._move_paths(directory)
         self._set_variables(variables)
-        self._inodes[1] = self._inodes[2] = os.fstat(1).st_ino
+        self._inodes.update({it: os.fstat(it).st_ino for it in (1, 2)})
         self._show_job(command, variables)
         # This makes Python forget which warnings it has shown.
         with warnings.catch_warnings():

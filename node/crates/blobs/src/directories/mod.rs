@@ -5,6 +5,7 @@ pub(crate) mod data;
 pub(crate) mod decoded;
 pub(crate) mod git_ignored;
 pub(crate) mod ignore_files;
+pub(crate) mod left_out;
 pub(crate) mod linked;
 pub(crate) mod links;
 pub(crate) mod manifests;

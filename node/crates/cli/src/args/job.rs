@@ -428,7 +428,7 @@ pub struct FilesArgs {
     pub(crate) changed: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct GetArgs {
     /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep [default: your newest
     /// job in this project]

@@ -107,9 +107,12 @@ pub struct PipelineRunArgs {
     /// Name of the project [default: `project` in the file, in a job its project, else the name of the directory]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
-    /// Directory that the paths in the file are relative to [default: the file's directory]
+    /// Directory that the steps get and start in [default: the file's git repository, and its folder in it]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
+    /// The Python package gives its working directory with --dir. The steps still get the repository around it
+    #[arg(long, hide = true, requires = "dir")]
+    pub(crate) here: bool,
     /// Check the file and show the steps, but submit nothing. With the cache, also say what would run
     #[arg(long, conflicts_with_all = ["watch", "wait"])]
     pub(crate) dry_run: bool,
@@ -131,9 +134,12 @@ pub struct PipelineRetryArgs {
     /// New value of a parameter; repeatable
     #[arg(long = "param", short, value_name = "NAME=VALUE", value_parser = param, requires = "fresh")]
     pub(crate) params: Vec<Pair>,
-    /// Directory that the paths in the file are relative to [default: the file's directory]
+    /// Directory that the steps get and start in [default: the file's git repository, and its folder in it]
     #[arg(long, value_name = "DIR", requires = "fresh")]
     pub(crate) dir: Option<PathBuf>,
+    /// The Python package gives its working directory with --dir. The steps still get the repository around it
+    #[arg(long, hide = true, requires = "dir")]
+    pub(crate) here: bool,
     /// Start steps and trials from the beginning, and not from their checkpoints
     #[arg(long)]
     pub(crate) restart: bool,

@@ -118,9 +118,9 @@ pub struct SweepStartArgs {
     /// File that describes the sweep
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Directory in which the trials run. Each trial gets its own copy
-    #[arg(value_name = "DIR", default_value = ".", conflicts_with = "--no-bundle")]
-    pub(crate) dir: PathBuf,
+    /// Directory in which the trials run. Each trial gets its own copy [default: the top of the git repository, else .]
+    #[arg(value_name = "DIR", conflicts_with = "--no-bundle")]
+    pub(crate) dir: Option<PathBuf>,
     /// Program and arguments. ${args} stands for all parameters as --NAME=VALUE, and ${NAME} for one value
     #[arg(value_name = "COMMAND", last = true, num_args = 1.., allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,

@@ -11,6 +11,7 @@ use proto::directory::{FETCHED_MARK, is_metadata_file};
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
 pub(crate) use super::modes::Modes;
+use super::typed_paths::{self, JobPaths};
 use crate::args::GetArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
@@ -37,6 +38,11 @@ fn wanted_files(args: &GetArgs) -> WantedFiles<'_> {
 
 pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
+    let JobPaths { paths, from } = typed_paths::resolve(&mut client, &id, &args.paths).await?;
+    // `--to .` puts each file where the job has written it.
+    let is_here = args.to.as_deref() == Some(Path::new("."));
+    let to = from.filter(|_| is_here).map(|here| here.top).or(args.to.clone());
+    let args = &GetArgs { paths, to, ..args.clone() };
     for _ in 0..RESTARTS_MAX {
         // The temporary directory is removed at Ctrl-C.
         let Some(got) = crate::jobs::follow::interruptible(get_once(&mut client, &id, args, output.is_json())).await
@@ -167,6 +173,8 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
         .find_map(|word| word.strip_prefix("--chdir="))
         .filter(|below| full.ends_with(below) && !full.join(below).is_dir());
     let root = below.and_then(|below| full.ancestors().nth(below.split('/').count())).or(dest).unwrap_or(&full);
+    let sent = client::directory::top::SentDirectory::of_job(root, &job)?;
+    let root = sent.top.as_path();
     let merge = Merge::new(client, &job, root, None).await?;
     let is_submitted = merge.is_submitted_directory()
         && client::directory::directories::of_job(&job.line.id)

@@ -33,7 +33,8 @@ pub(crate) struct JobFiles {
 
 pub(crate) async fn files(mut client: Client, args: &FilesArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
-    let listed = list(&mut client, &id, &args.paths, args.changed).await?;
+    let paths = super::typed_paths::resolve(&mut client, &id, &args.paths).await?.paths;
+    let listed = list(&mut client, &id, &paths, args.changed).await?;
     let now = now_unix_ms();
     output.print(&listed, |listed| match listed.files.as_slice() {
         [] => String::new(),

@@ -11,13 +11,13 @@ pub(crate) mod get_live;
 pub(crate) mod graph;
 pub(crate) mod job_command;
 pub(crate) mod job_files;
-pub(crate) mod metrics_hint;
 mod modes;
 mod origin;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod rerun;
 pub(crate) mod track;
+pub(crate) mod typed_paths;
 pub(crate) mod waiting;
 
 use comfy_table::Cell;
@@ -377,7 +377,7 @@ fn job_text(job: &JobDetails, link: String, change: Option<&ExperimentChange>) -
         ("params given", track::given_params(job)),
         ("params", track::params(job)),
         ("left out", job.settings_left_out.join("\n")),
-        ("metrics", metrics_hint::for_details(job).unwrap_or_else(|| track::metrics(&line.tracking.metrics))),
+        ("metrics", track::metrics(&line.tracking.metrics)),
         previous,
         changed,
         result,

@@ -31,6 +31,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
             .await?
             .words();
     if let Some(dir) = &args.fresh {
+        let dir = &client::directory::top::SentDirectory::of_job(dir, &earlier)?.top;
         let shown = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.clone());
         say(&format!("fnode: the job runs with the files of {}", shown.display()));
         (request.bundle, request.environment, request.checkout) =

@@ -15,6 +15,7 @@ use crate::args::SubmitArgs;
 use crate::options::file::{Mistake, command, entries, text, texts};
 use crate::values::{self, Pair};
 use client::error::CliError;
+use client::submit::typed_paths;
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// Maximum size of a text after its parameters were inserted.
@@ -34,6 +35,8 @@ pub(crate) struct Choices<'a> {
     pub(crate) name: Option<&'a str>,
     pub(crate) project: Option<&'a str>,
     pub(crate) dir: Option<&'a Path>,
+    /// `dir` is only where the user stands, and not a named directory.
+    pub(crate) is_here: bool,
     /// Only these steps run, with those before them. Empty: all.
     pub(crate) steps: &'a [String],
 }
@@ -61,7 +64,7 @@ impl PipelineFile {
 
     /// The directory that gets the declared paths.
     pub(super) fn checkout(&self) -> Option<PathBuf> {
-        self.jobs.iter().find(|args| args.options.has("writes"))?.dir.clone()
+        Some(self.jobs.iter().find(|args| args.options.has("writes"))?.dir().to_owned())
     }
 
     fn of(path: &Path, mut content: Map, choices: &Choices<'_>) -> Result<Self, Mistake> {
@@ -103,6 +106,9 @@ impl PipelineFile {
         paths::connect(&mut definition, &jobs, &dir).map_err(|error| locate(steps, error))?;
         let graph = definition.graph().map_err(|error| locate(steps, error))?;
         let leftover = repeat::leftover(&instances, &definition.steps, &dir);
+        if choices.dir.is_none() || choices.is_here {
+            start_below(&mut definition.steps, &mut jobs, &dir).map_err(|it| Mistake::anywhere(&it.to_string()))?;
+        }
         let request = PipelineRequest { name, project, definition, ..PipelineRequest::default() };
         request.check_names().map_err(|error| Mistake::anywhere(&format!("{}; {}", error.message, error.hint)))?;
         let file = Self { request, jobs, graph, lines_of_files, leftover };
@@ -134,6 +140,17 @@ impl PipelineFile {
             self.lines_of_files.into_iter().zip(is_kept).filter_map(|(line, keeps)| keeps.then_some(line)).collect();
         Ok(self)
     }
+}
+
+/// Gives the steps the repository around `dir`, unless they name a directory of their own.
+fn start_below(steps: &mut [StepRequest], jobs: &mut [SubmitArgs], dir: &Path) -> Result<(), CliError> {
+    for (step, args) in steps.iter_mut().zip(jobs).filter(|(_, args)| args.dir() == dir) {
+        args.here = args.dir.take();
+        let Some(sent) = args.sent_directory()? else { continue };
+        typed_paths::start_below(&mut step.job, &sent);
+        step.inputs.iter_mut().for_each(|input| *input = typed_paths::job_input(&sent.start, input));
+    }
+    Ok(())
 }
 
 /// Values become arguments and variables, which are texts. Only the `params` of a job are JSON.

@@ -89,7 +89,9 @@ pub(super) fn chosen(params: &BTreeMap<String, String>, names: &BTreeSet<String>
 
 async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, CliError> {
     let (name, project, dir) = (args.name.as_deref(), args.project.as_deref(), args.dir.as_deref());
-    let choices = Choices { params: &args.params, name, project, dir, steps: &args.steps, ..Choices::default() };
+    let is_here = args.here;
+    let choices =
+        Choices { params: &args.params, name, project, dir, is_here, steps: &args.steps, ..Choices::default() };
     let file = PipelineFile::read(&args.file, &choices)?;
     if args.dry_run {
         let (preview, text) = (file.request.clone(), show::preview_text(&file));
@@ -162,8 +164,9 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     for ((step, args), line) in request.definition.steps.iter_mut().zip(&file.jobs).zip(file.lines_of_files) {
         let who = format!("step {}", step.name);
         let work = if step.sweep.is_some() { WorkKind::Sweep } else { WorkKind::Job };
-        leave_out_definition(&mut step.job, args.files(), Path::new(path));
-        match preparation.add(client, &mut step.job, args.files(), work, &who).await {
+        let top = args.top()?;
+        leave_out_definition(&mut step.job, top.as_deref(), Path::new(path));
+        match preparation.add(client, &mut step.job, top.as_deref(), work).await {
             Err(error) if error.has_code(ErrorCode::BadInput) => {
                 return Err(CliError::Wrong(format!("{path}:{line}: {who}: {error}")));
             }
@@ -193,6 +196,7 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
             name: Some(&earlier.line.name),
             project: Some(&earlier.line.project),
             dir: args.dir.as_deref(),
+            is_here: args.here,
             steps: &[],
         };
         let file = PipelineFile::read(&fresh.clone().unwrap_or_else(|| PathBuf::from(&earlier.file)), &choices)?;

@@ -57,6 +57,7 @@ pub(super) async fn fetch(
         job.files_unix_ms = job.line.started_unix_ms.filter(|_| whole.retries > 0).or(job.files_unix_ms);
         match declared_files(client, &job, is_quiet).await? {
             Ok(files) => {
+                let dir = &client::directory::top::SentDirectory::of_job(dir, &job)?.top;
                 std::fs::create_dir_all(dir).map_err(|error| file_error(dir, error))?;
                 got.push(apply_changes(client, files, adjust(Merge::of_declared(&job, dir)), is_quiet).await?);
             }

@@ -52,8 +52,8 @@ pub(super) async fn settings(
         return Err(CliError::usage(format!("{first} is no program"), "write the whole command after --"));
     }
     if !job.sbatch.is_empty() {
-        // The script is one of the files.
-        job.dir = Some(job.dir().to_owned());
+        // The script is one of the files, so an edit needs them anew.
+        job.dir = job.dir.take().or(old.map(|_| PathBuf::from(".")));
         sbatch::expand(&mut job)?;
     }
     let is_unchanged = job.options.is_empty() && job.dir.is_none() && job.command.is_empty();
@@ -84,7 +84,7 @@ pub(super) async fn settings(
         }
         _ => {
             let new = settings.job.insert(submit::request(&job)?);
-            prepare(client, new, job.files(), WorkKind::Job, is_quiet).await?;
+            prepare(client, new, job.top()?.as_deref(), WorkKind::Job, is_quiet).await?;
         }
     }
     Ok(settings)

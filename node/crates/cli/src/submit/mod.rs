@@ -4,6 +4,7 @@ pub(crate) mod cache;
 pub(crate) mod forecast;
 pub mod sbatch;
 
+use proto::model::sharing::is_batch;
 use proto::{ByteSize, GroupId};
 use serde::Serialize;
 
@@ -14,13 +15,13 @@ use crate::jobs::follow;
 use crate::jobs::follow::LogStart;
 use crate::output::time::now_unix_ms;
 use api::job::JobStatus;
-use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse};
+use api::submit::{CACHE_MODE, Choices, SubmitRequest, SubmitResponse};
 use client::Client;
 use client::error::CliError;
 use client::report::counted;
 use client::submit::bundle::Sent;
 use client::submit::prepare::WorkKind;
-use client::submit::{check_directory, desk, post, prepare_job};
+use client::submit::{check_directory, desk, post, prepare_job, typed_paths};
 
 const DECIDED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -91,7 +92,7 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
 /// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
 pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
     let mut job = request(args)?;
-    let sent = prepare_job(client, &mut job, args.files(), WorkKind::Job, is_quiet).await?;
+    let sent = prepare_job(client, &mut job, args.top()?.as_deref(), WorkKind::Job, is_quiet).await?;
     Ok(submitted(post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref()))
 }
 
@@ -186,6 +187,10 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         let what = "only a job, a step or a schedule that is submitted on a node can be a batch script";
         return Err(CliError::usage(what, "submit it there, or give a command instead of --sbatch"));
     }
+    if let Some(word) = args.command.iter().find(|word| ["&&", "||"].contains(&word.as_str())) {
+        let what = format!("no shell reads the command, so {word} would be an argument of {}", args.command[0]);
+        return Err(CliError::usage(what, "use sh -c 'LINE'"));
+    }
     let mut request = SubmitRequest {
         id: GroupId::v7(now_unix_ms(), rand::random()).to_string(),
         user: client::named_user(),
@@ -194,7 +199,15 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         ..SubmitRequest::default()
     };
     client::options::with_params(&args.options)?.apply(&mut request);
+    if let Some(dir) = args.sent_directory()? {
+        typed_paths::start_below(&mut request, &dir);
+        typed_paths::lead_into_copy(&mut request, &dir.top)?;
+    }
     request.set_umask(desk::umask());
+    // A batch script and an engine share their directory by themselves, wherever the nodes can.
+    let is_undecided = !Choices::of(&request.env).has_separate_directories && request.engine.is_none();
+    let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
+    request.shared_directory |= has_nodes && is_undecided && args.files().is_some() && !is_batch(&request.command);
     if args.is_run {
         crate::run::complete(&mut request)?;
     }

@@ -71,7 +71,8 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
     }
     if is_dry_run {
         let mut job = super::request(&args)?;
-        client::submit::prepare_job(&mut client, &mut job, args.files(), WorkKind::Job, output.is_json()).await?;
+        client::submit::prepare_job(&mut client, &mut job, args.top()?.as_deref(), WorkKind::Job, output.is_json())
+            .await?;
         let preview = (serde_json::json!({ "request": job }), "nothing was submitted".to_owned());
         let request = api::forecast::ForecastRequest { job: Some(job), ..Default::default() };
         return super::forecast::finish(client, &request, preview, output).await;
@@ -99,7 +100,7 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
         ));
     }
     client::submit::check_directory(args.dir())?;
-    let script = locate(args.dir(), given).map_err(wrong)?;
+    let script = locate(args.dir(), &args.top()?.unwrap_or_default(), given).map_err(wrong)?;
     let text = text_file::read(&args.dir().join(&script), SCRIPT_MAX, "name a script that you can read")?;
     interpreter(&text).map_err(wrong)?;
     let mut warnings = slips(&text, arguments);
@@ -129,14 +130,15 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     Ok(Some(ScriptReport { script, options: translation.options, warnings }))
 }
 
-/// The path of the script inside `dir`. The user may also give it as seen from the working directory.
-fn locate(dir: &Path, given: &str) -> Result<String, String> {
+/// The path from `dir` to the script, which must be below `top`. The user may also give it as seen from the working directory.
+fn locate(dir: &Path, top: &Path, given: &str) -> Result<String, String> {
     let unreadable = |error| format!("{}; name a script in the directory of the job", plain(&error));
-    let root = dir.canonicalize().map_err(unreadable)?;
-    let path = root.join(given).canonicalize().or_else(|_| Path::new(given).canonicalize()).map_err(unreadable)?;
+    let root = top.canonicalize().map_err(unreadable)?;
+    let start = client::directory::top::folder_below(top, dir).map(|start| start + "/").unwrap_or_default();
+    let path = dir.join(given).canonicalize().or_else(|_| Path::new(given).canonicalize()).map_err(unreadable)?;
     match path.strip_prefix(&root).ok().and_then(Path::to_str) {
         _ if !path.is_file() => Err("it is not a file; name a script in the directory of the job".to_owned()),
-        Some(inside) => Ok(inside.to_owned()),
+        Some(inside) => Ok(proto::model::blob::relative_target(&start, inside)),
         None => Err(format!("the job gets only the files in {}; copy the script there", root.display())),
     }
 }

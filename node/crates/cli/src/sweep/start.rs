@@ -28,17 +28,17 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     file.replace("max_concurrent", args.max_concurrent.map(u64::from));
     file.replace("seed", args.seed);
     let (command, options) = (args.command.clone(), file.options.clone().then(&args.options));
-    let mut submission = SubmitArgs { dir: Some(args.dir.clone()), command, options, ..SubmitArgs::default() };
+    let mut submission = SubmitArgs { dir: args.dir.clone(), command, options, ..SubmitArgs::default() };
     submit::cache::add_default(&mut submission)?;
     let (definition, preview) = checked(&file, &mut submission, if args.dry_run { SAMPLES } else { 1 })?;
     let mut job = submit::request(&submission)?;
     if args.dry_run && !job.cache {
         return output.finish(&preview, preview_text);
     }
-    submit::cache::leave_out_definition(&mut job, submission.files(), &args.file);
+    let top = submission.top()?;
+    submit::cache::leave_out_definition(&mut job, top.as_deref(), &args.file);
     let sent =
-        client::submit::prepare_job(&mut client, &mut job, submission.files(), WorkKind::Sweep, output.is_json())
-            .await?;
+        client::submit::prepare_job(&mut client, &mut job, top.as_deref(), WorkKind::Sweep, output.is_json()).await?;
     if args.dry_run {
         let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };
         return submit::forecast::finish(client, &request, (&preview, preview_text(&preview)), output).await;
@@ -59,7 +59,7 @@ pub(crate) fn checked(
     args: &mut SubmitArgs,
     samples: u32,
 ) -> Result<(Value, SweepPreview), CliError> {
-    let dir = args.dir.as_deref().unwrap_or(Path::new("."));
+    let dir = args.dir();
     let command = file.command(&args.command, &|name| std::env::var(name).ok())?;
     let command = connect_wandb(command, dir);
     let definition = Value::Object(file.definition.clone());

@@ -54,7 +54,9 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     };
     let mut downloaded = None;
     if let Some(job) = from_job {
-        (request.job, request.path) = (find_job(client, &job).await?, source);
+        request.job = find_job(client, &job).await?;
+        let typed = Vec::from_iter(Some(source).filter(|path| !path.is_empty()));
+        request.path = crate::jobs::typed_paths::resolve(client, &request.job, &typed).await?.paths.concat();
     } else if source.starts_with(SCHEME) {
         let address = HubAddress::parse(&source).map_err(CliError::Wrong)?;
         let address = if pattern.is_empty() { address } else { HubAddress { pattern, ..address } };

@@ -4,4 +4,5 @@ pub(crate) mod checkout;
 pub mod directories;
 pub mod large_diff;
 pub(crate) mod repository;
+pub mod top;
 pub mod user_cache;

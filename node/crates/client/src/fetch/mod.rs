@@ -22,6 +22,7 @@ use crate::{Client, query, segment};
 
 mod disk;
 pub(crate) mod download;
+pub mod home;
 mod marks;
 pub mod merge;
 pub(crate) mod mover;

@@ -62,7 +62,7 @@ impl ActiveEnvironment {
     }
 }
 
-/// If the job has failed without a path of the user or a module of Python, prints what to do.
+/// If the job has failed without a module of Python, prints what to do.
 pub async fn explain_missing(client: &mut Client, job: &JobDetails) {
     if job.line.state != JobStatus::Failed || job.line.array.is_some() {
         return;
@@ -70,20 +70,11 @@ pub async fn explain_missing(client: &mut Client, job: &JobDetails) {
     let Some(attempt) = job.attempts.iter().find(|attempt| attempt.counts) else { return };
     // This is only a hint. Without the log, the command has still done its work.
     let Some(tail) = last_lines(client, &job.line.id, 5).await else { return };
-    let dir = crate::directory::directories::of_job(&job.line.id);
-    if let Some(dir) = &dir
-        && let Some(hint) = super::path_hints::not_sent(client, dir, job, &tail).await
-    {
-        report::note(&hint);
-    }
     let Some(module) = missing_module(&tail) else { return };
     if module == "fnode" {
         return report::note(
             "the Python package of fnode is called foundations, and every job has it; write: import foundations",
         );
-    }
-    if let Some(place) = super::slips::place_of_module(dir.as_deref().unwrap_or(Path::new(".")), module) {
-        report::note(&place);
     }
     let version = attempt.runtime_info.as_ref().map_or("", |info| &info.python);
     let python = format!("Python {version}");
@@ -106,7 +97,11 @@ pub async fn explain_missing(client: &mut Client, job: &JobDetails) {
 
 pub async fn last_lines(client: &mut Client, job: &str, count: u32) -> Option<String> {
     let path = format!("/jobs/{}/log?tail={count}", segment(job));
-    client.get_bytes(&path).await.ok().map(|log| String::from_utf8_lossy(&log).into_owned())
+    client
+        .get_bytes(&path)
+        .await
+        .ok()
+        .map(|log| String::from_utf8_lossy(&exec::log_marks::without_marks(&log)).into_owned())
 }
 
 fn missing_module(log: &str) -> Option<&str> {

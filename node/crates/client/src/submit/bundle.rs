@@ -23,8 +23,7 @@ use proto::{ContentId, Manifest, ManifestFile};
 
 use super::active_environment::ActiveEnvironment;
 use super::batches;
-use super::bundle_warnings;
-use super::prepare::{Messages, WorkKind};
+use super::prepare::WorkKind;
 use crate::directory::checkout;
 use crate::directory::checkout::CheckoutScan;
 use crate::directory::user_cache::cache_file;
@@ -150,7 +149,6 @@ impl HashedDirectory {
         client: &mut Client,
         files: Manifest,
         job: &mut SubmitRequest,
-        messages: &mut Messages,
         is_quiet: bool,
     ) -> Result<Sent, CliError> {
         let dir = &self.surveyed.dir;
@@ -185,8 +183,6 @@ impl HashedDirectory {
         if let Some(last) = self.last.as_ref().filter(|last| last.files == bundle.files) {
             return Ok(last.clone());
         }
-        // The user can still interrupt the upload.
-        messages.warn(bundle_warnings::large_and_ignored(dir, &bundle.files));
         let sent = Sent { checkout, ..store(client, dir, bundle, is_quiet).await? };
         Ok(self.last.insert(sent).clone())
     }

@@ -12,8 +12,9 @@ use local::package_files::PackageFiles;
 
 use super::prepare::{WorkKind, prepare};
 use super::sbatch;
-use super::{earlier_results, stored, variables};
+use super::{earlier_results, stored, typed_paths, variables};
 use crate::Client;
+use crate::directory::top::SentDirectory;
 use crate::error::CliError;
 use crate::options::{note_replaced, of_values, of_words, with_params};
 
@@ -41,7 +42,9 @@ pub async fn change(
     work: WorkKind,
     is_quiet: bool,
 ) -> Result<Options, CliError> {
-    let mut given = with_params(given)?;
+    let place = SentDirectory::of_earlier(dir.unwrap_or(Path::new(".")), job.chdir.as_deref())?;
+    let dir = dir.map(|_| place.top.as_path());
+    let mut given = with_params(&typed_paths::of_change(given.clone(), &place.start)?)?;
     if dir.is_none() && given.value("git").is_some() && !Choices::of(&job.env).has_git {
         return Err(CliError::usage("--git needs new files", "give the directory too, as with --fresh"));
     }

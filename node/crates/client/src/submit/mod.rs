@@ -3,21 +3,18 @@
 pub mod active_environment;
 pub(crate) mod batches;
 pub mod bundle;
-mod bundle_warnings;
 pub mod changes;
 mod chosen_files;
 pub mod desk;
 mod earlier_results;
-mod gpu_hints;
 mod hidden_files;
 pub mod image;
-mod launchers;
+pub mod input;
 mod own_installs;
-pub mod path_hints;
 pub mod prepare;
 pub mod sbatch;
-pub mod slips;
 mod stored;
+pub mod typed_paths;
 mod variables;
 
 use std::path::Path;

@@ -12,8 +12,8 @@ use proto::Manifest;
 
 use super::bundle::{Directories, Sent};
 use super::variables;
-use super::{bundle_warnings, chosen_files, earlier_results, hidden_files};
-use super::{gpu_hints, launchers, own_installs, path_hints, slips};
+use super::{chosen_files, earlier_results, hidden_files};
+use super::{own_installs, typed_paths};
 use crate::Client;
 use crate::error::CliError;
 use crate::report;
@@ -40,7 +40,7 @@ pub async fn prepare(
     work: WorkKind,
     is_quiet: bool,
 ) -> Result<Option<Sent>, CliError> {
-    Preparation::new(is_quiet).add(client, job, dir, work, "the job").await
+    Preparation::new(is_quiet).add(client, job, dir, work).await
 }
 
 /// Prepares the jobs of one submission. The steps of a pipeline get the same files, also if these change meanwhile.
@@ -56,14 +56,13 @@ impl Preparation {
         Self { is_quiet, images: BTreeSet::new(), directories: Directories::default(), messages: Messages::default() }
     }
 
-    /// Completes `job`. A warning calls it `who`.
+    /// Completes `job`.
     pub async fn add(
         &mut self,
         client: &mut Client,
         job: &mut SubmitRequest,
         dir: Option<&Path>,
         work: WorkKind,
-        who: &str,
     ) -> Result<Option<Sent>, CliError> {
         let messages = &mut self.messages;
 
@@ -71,7 +70,6 @@ impl Preparation {
         if let Some(image) = job.image.as_ref().filter(|image| self.images.insert((*image).clone())) {
             crate::submit::image::make_ready(client, image, &job.project, self.is_quiet).await?;
         }
-        messages.warn(launchers::find_in(dir, job));
 
         let Some(dir) = dir else {
             job.add_shell(variables::store(client, job, None).await?);
@@ -91,7 +89,7 @@ impl Preparation {
         messages.warn(earlier_results::apply(client, dir, &mut files, job, work).await);
 
         // 5. The node gets the files that it lacks. They show which Python environment the job needs.
-        let sent = directory.send(client, files, job, messages, self.is_quiet).await?;
+        let sent = directory.send(client, files, job, self.is_quiet).await?;
         let (environment, note) = super::environment(&sent.files, dir, job)?;
         messages.note(note.filter(|_| !self.is_quiet));
         job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
@@ -99,13 +97,12 @@ impl Preparation {
 
         variables::adapt_import_path(dir, &sent.files, job);
 
-        // 6. The user learns what the job will miss, or do differently.
-        messages.warn(chosen_files::check(dir, &sent.files, job, who)?);
-        messages.warn(bundle_warnings::outside_links(&sent.files, job));
-        messages.warn(path_hints::find(client, dir, &sent.files, job).await);
-        messages.warn(slips::find_in(dir, job));
+        // 6. The job gets what its patterns and its links name, or it does not start.
+        chosen_files::check(dir, &sent.files, job)?;
+        if work != WorkKind::Workspace {
+            typed_paths::require_link_targets(&sent.files, job);
+        }
         messages.warn(own_installs::find_in(dir, job));
-        messages.warn(gpu_hints::find_in(client, dir, job).await);
         Ok(Some(sent))
     }
 }

@@ -11,7 +11,7 @@ use api::submit::{Packages, SubmitRequest};
 use proto::model::blob::FileKind;
 use proto::reuse::DIFF_FILE;
 use proto::version::{Pattern, is_within};
-use proto::{ContentId, Manifest};
+use proto::{ContentId, Manifest, ManifestFile};
 
 /// The files that a tool reads together with the one that lists the packages.
 const OF_PROJECT: [&str; 6] = ["pyproject.toml", "uv.lock", "poetry.lock", "setup.py", "setup.cfg", ".python-version"];
@@ -36,6 +36,7 @@ impl<'a> Selection<'a> {
     /// # Errors
     /// A pattern is invalid.
     pub fn of(mut files: Manifest, job: &'a SubmitRequest, read: ReadText<'_>) -> Result<Self, ErrorBody> {
+        let start = job.chdir.as_deref().filter(|start| has_folder(&files, start));
         let parse = |text: &str| Pattern::parse(text).map_err(|error| ErrorBody::bad_input(error.to_string(), ""));
         let excluded =
             job.files.iter().filter_map(|text| text.strip_prefix('!')).map(parse).collect::<Result<Vec<_>, _>>()?;
@@ -75,7 +76,7 @@ impl<'a> Selection<'a> {
         );
         let is_whole = |path: &str| {
             lists.iter().any(|it| it == path)
-                || GENERATED.iter().any(|start| path.starts_with(start))
+                || GENERATED.iter().any(|start| path.rsplit('/').next().unwrap_or(path).starts_with(start))
                 || patterns.iter().any(|it| it.matches(path))
         };
         keys.retain(|path, _| !is_whole(path));
@@ -83,6 +84,11 @@ impl<'a> Selection<'a> {
         files.files.retain(|it| {
             !is_listed || (it.path != DIFF_FILE && (is_whole(&it.path) || keys.contains_key(it.path.as_str())))
         });
+        // The job starts there, also if all its files come from other folders or from other jobs.
+        if let Some(start) = start.filter(|start| !has_folder(&files, start)) {
+            let at = files.files.partition_point(|file| file.path.as_str() < start);
+            files.files.insert(at, ManifestFile { path: start.to_owned(), kind: FileKind::EmptyDirectory });
+        }
         Ok(Self { files, is_listed, unmatched, keys })
     }
 
@@ -106,6 +112,10 @@ impl<'a> Selection<'a> {
         }
         Ok(texts)
     }
+}
+
+fn has_folder(files: &Manifest, path: &str) -> bool {
+    !files.below(path).is_empty() || files.get(path).is_some_and(|it| it.kind == FileKind::EmptyDirectory)
 }
 
 /// The words of code that may be paths.

@@ -169,7 +169,7 @@ def add_hub_revisions(trace: Trace, key: CallKey) -> None:
     words = set().union(*(code.strings | code.identifiers for code in key.code_digests)) if trace.hub_paths else ()
     for match in filter(None, map(_HUB_PATH.match, trace.hub_paths)):
         cache, repository, folder, revision = match.groups()
-        if cache.endswith("/tmp/.hub"):
+        if cache.endswith("/.fnode-tmp/.hub"):
             # A job may have only some files of a commit.
             cache, commit = _hub_cache(), revision.partition("/")[0]
             commit = _current_commit(repository[1:], revision, "", "local") if folder == "refs" else commit

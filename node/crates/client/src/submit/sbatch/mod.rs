@@ -21,6 +21,7 @@ use crate::submit::stored;
 /// Headers are read once. So this warns if earlier work gets other resources, or the files of `dir` with other headers.
 pub(super) async fn name_kept(client: &mut Client, dir: Option<&Path>, job: &SubmitRequest, given: &Options) {
     let Some(script) = job.command.get(BATCH_COMMAND.len()).filter(|_| is_batch(&job.command)) else { return };
+    let script = &crate::directory::top::joined(job.chdir.as_deref().unwrap_or_default(), script);
     if given.has("cpus memory gpus nodes array signal") {
         report::note("warning: the script keeps its earlier SLURM_* variables; for new ones, give it with --sbatch");
     }
