@@ -96,7 +96,7 @@ def sharing(lab: Lab, node: str) -> list[str]:
     if check["verdict"] == "good":
         return ["--shared-directory"]
     print(f"  The ranks get separate directories. {check['text']}; {check['remedy']}")
-    return []
+    return ["--separate-directories"]
 
 
 def show_curve(lab: Lab, node: str) -> None:

@@ -66,7 +66,20 @@ class Outages:
         lab.meet()
         small, train = ["--cpus", "0.05"], ["--", "sh", "train.sh"]
         lab.run("c", "pause")
-        lab.run("a", "submit", "--name", "ranks", "--nodes", "2", "--hang-timeout", "none", *small, *train, cwd=project)
+        lab.run(
+            "a",
+            "submit",
+            "--name",
+            "ranks",
+            "--nodes",
+            "2",
+            "--separate-directories",
+            "--hang-timeout",
+            "none",
+            *small,
+            *train,
+            cwd=project,
+        )
         until(lambda: len(self.processes()) == 2, "the ranks run")
         lab.run("a", "pause")
         for words in (

@@ -305,9 +305,17 @@ class Scenarios:
         said = log("--no-bundle", "--image", "app:1", script="touch model.pt .hidden")
         self.assertIn("the job wrote /www/model.pt into its container, which is not kept", said)
 
+    def test_a_run_starts_in_a_folder_of_its_files_with_its_three_streams(self):
+        (self.dir / "piped/below").mkdir(parents=True)
+        (self.dir / "piped/below/head").write_text("first\n")
+        words = ["run", "piped", "--image=tiny:1", "--chdir=below", "--", "sh", "-c", "cat head -; echo progress >&2"]
+        done = self.call(self.program, "--home", self.lab.home("worker"), *words, stdin="second\n")
+        self.assertEqual((done.returncode, done.stdout), (0, "first\nsecond\n"), done.stderr)
+        self.assertIn("progress\n", done.stderr)
+
     def test_a_job_has_a_short_tmpdir_and_its_files_in_the_home_last(self):
         for user in [{}, {"FNODE_USER": "stranger"}] if self.uid == 0 else [{}]:
-            for script in ("echo model > ~/x", "cat ~/x && touch $TMPDIR/x && ls $PWD/../tmp && echo $TMPDIR"):
+            for script in ("echo model > ~/x", "cat ~/x && touch $TMPDIR/x && ls $PWD/../.fnode-tmp && echo $TMPDIR"):
                 job = self.submit(script, **user)
                 self.assertEqual(self.ended(job)["state"], "completed", self.fnode("logs", job))
             self.assertEqual(self.fnode("logs", job).split(), ["model", "x", "/tmp/job"])
@@ -395,7 +403,7 @@ class Scenarios:
         until(lambda: "a program outside of this job" in log())
         other.kill()
         other.wait()
-        for path in self.lab.home("worker").glob("jobs/*/tmp/http.sock"):
+        for path in self.lab.home("worker").glob("jobs/*/.fnode-tmp/http.sock"):
             path.with_name("go").touch()
         self.assertEqual(self.fnode("service", "call", "late", "/version").strip(), "1")
         self.fnode("service", "remove", "late")

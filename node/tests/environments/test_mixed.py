@@ -169,7 +169,7 @@ class Mixed(ProjectCase):
 
     def test_ranks_run_although_only_one_node_has_the_python_of_the_first(self):
         self.start_unequal()
-        job = self.submit("--nodes", "2", "--", "python", "-c", SHOW)
+        job = self.submit("--nodes", "2", "--separate-directories", "--", "python", "-c", SHOW)
         self.lab.run("b", "job", "wait", job)
         self.assertIn("another rank: python was", self.job(job)["warning"])
 

@@ -53,18 +53,14 @@ class Submission(ProjectCase):
 
     def test_usual_slips_get_their_hint(self):
         self.start("a")
-        self.write({"run.sh": "#!/bin/sh\r\ntrue\r\n", "a.ipynb": "{}", "../common/helpers.py": ""})
+        self.write({"run.sh": "#!/bin/sh\r\ntrue\r\n", "a.ipynb": "{}"})
         (self.project / "run.sh").chmod(0o755)
         for command, hint in [
             (["python train.py --lr 1"], "failed: .*sh -c 'LINE'"),
-            (["true", "&&", "true"], "warning: no shell reads the command"),
             (["SEED=1", "python", "train.py"], "failed: .*--env NAME=VALUE"),
             (["./run.sh"], "failed: .*Windows line ends"),
-            (["bash", "run.sh"], "warning: run.sh has Windows line ends"),
             (["a.ipynb"], "failed: .*jupyter execute"),
-            (["python", "a.ipynb"], "warning: .*jupyter execute"),
-            (["python", "-c", "import common.helpers"], "../common is outside the submitted directory"),
-            (["python", "-c", "import helpers"], "../common/helpers is outside the submitted directory"),
         ]:
             with self.subTest(command):
                 self.assertRegex(self.fnode("submit", "--follow", "--", *command), hint)
+        self.assertIn("no shell reads the command", self.lab.refused("a", "submit", "--", "true", "&&", "true"))

@@ -81,7 +81,7 @@ fn jobs_run_as_their_submitter_and_cannot_read_files_of_other_users() {
     let directory = directory.trim();
     let spy = format!("ls {directory} 2>/dev/null || echo closed; id -u");
     assert_eq!(output(&node, "bob", &spy), format!("closed\n{BOB}\n"));
-    std::fs::write(std::path::Path::new(directory).with_file_name("tmp").join("go"), "").unwrap();
+    std::fs::write(std::path::Path::new(directory).with_file_name(".fnode-tmp").join("go"), "").unwrap();
     assert!(running.wait().unwrap().success());
 }
 

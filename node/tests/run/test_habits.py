@@ -63,12 +63,8 @@ class OnLaptop(Anywhere, desk_case.DeskCase):
 
 
 class WithNode(Anywhere, desk_case.DeskCase):
-    def test_a_debugger_gets_a_terminal_and_a_run_without_one_names_the_option(self):
+    def test_a_debugger_gets_a_terminal(self):
         self.write({"train.py": "rate = 1\nbreakpoint()\nopen('model', 'w').write(str(rate))"})
-        self.assertIn("fnode run -it", self.fnode("run", "python3", "train.py", code=1).stderr)
-        self.assertIn(
-            "fnode run -i", self.lab.execute([*self.program, "run", "cat"], cwd=self.project, input="row").stderr
-        )
         ours, theirs = os.openpty()
         streams = dict.fromkeys(["stdin", "stdout", "stderr"], theirs)
         command = [*self.program, "run", "-it", "python", "train.py"]

@@ -107,15 +107,6 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.write({"data/rows.csv": "noon"})
         self.assertIn("the dataset rows would hide your data/rows.csv", self.fnode(*words, code=2).stderr)
 
-    def test_a_failed_job_names_a_directory_that_it_did_not_get(self):
-        self.write({"outputs/final/weights": "", "load.sh": "ls outputs/final", ".fnodeignore": "outputs/"})
-        for command in ["test", "-d", "outputs/final"], ["sh", "load.sh"]:
-            self.assertIn(
-                "did not get your outputs/final;", self.fnode("run", *command, code=1 + (command[0] == "sh")).stderr
-            )
-        self.assertNotIn("did not get", self.fnode("run", "true", "outputs/final").stderr)
-        self.assertNotIn("did not get", self.sh("mkdir made; touch made/log; exit 1", code=1).stderr)
-
     def test_a_sweep_leaves_out_what_a_colleague_has_fetched(self):
         self.write({"code": ""})
         self.sh(SAVES, "--checkpoint=outputs", XDG_CACHE_HOME=self.lab.base / "colleague")

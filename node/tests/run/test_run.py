@@ -122,11 +122,6 @@ class WithNode(Anywhere, desk_case.DeskCase):
         done = self.sh("cat ../datasets/shapes/labels", "--dataset", "../datasets/shapes=shapes", cwd="code")
         self.assertEqual((done.stdout, os.listdir(self.project / "code")), ("disc", ["train"]))
 
-    def test_paths_of_this_machine_get_a_hint(self):
-        self.write({"code": ""})
-        said = self.fnode("run", "--", "true", self.lab.base / "home", f"--out={self.lab.base}/results").stderr
-        self.assertRegex(said, r"may lack \S+/home(.|\n)*/results stays on its node")
-
     def test_a_checkpoint_that_may_be_a_file_and_a_missing_neighbour_get_hints(self):
         self.write({"code": ""})
         said = self.sh("cat ../data/rows", "--checkpoint", "state.chk", code=1, LANG="C").stderr

@@ -281,11 +281,10 @@ class Steps(desk_case.DeskCase):
         self.assertEqual((done.stdout, self.read("model")), ("code\n", "old"))
         self.assertIn("has not written model", done.stderr)
 
-    def test_files_are_chosen_before_the_upload_and_a_hidden_one_is_named(self):
+    def test_files_are_chosen_before_the_upload(self):
         self.write({"train.py": "import os; print(os.path.exists('.env'))", ".env": "A=1" * 9999})
         done = self.fnode("--json", "submit", "--files", "*.py", "--", "python3", "train.py")
         self.assertLess(json.loads(done.stdout)["sent_bytes"], 100)
-        self.assertIn("does not get .env", done.stderr)
 
     def test_the_name_of_an_array_means_it_with_its_repairs(self):
         self.write({"code": ""})

@@ -62,7 +62,7 @@ class Calls(Lab):
             self.assertEqual(list(pool.map(functools.partial(pop, values), [0] * 4, chunksize=4)), [0] * 4)
 
     def test_a_call_on_several_nodes_has_the_result_of_rank_0_unless_another_fails(self):
-        pool = self.executor(nodes=2, processes=1)
+        pool = self.executor(nodes=2, processes=1, separate_directories=True)
         self.assertEqual(list(pool.map(os.getenv, ["RANK", "WORLD_SIZE"])), ["0", "2"])
         failed = pool.submit(eval, "1 / (1 - int(__import__('os').environ['RANK']))")
         self.assertRaises(foundations.RemoteException, result, failed)

@@ -7,7 +7,8 @@ import unittest
 from testing.lab import DEADLINE_S, Lab, until
 
 PATIENCE_S = DEADLINE_S
-TWO = ("--nodes", "2")
+TWO = ("--nodes", "2", "--separate-directories")
+SHARED = ("--nodes", "2", "--shared-directory")
 
 
 class NodesCase(unittest.TestCase):

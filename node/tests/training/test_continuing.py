@@ -53,9 +53,8 @@ class Generated(ContinuingCase):
             stops = {"1": stops[rng.choice("12")]}
         self.write("changes.py", pathlib.Path(changes.__file__).read_text())
         self.write("plan.json", json.dumps({"steps": steps, "stops": stops, "ranks": ranks, "turns": str(turns)}))
-        job = self.submit(
-            "python3 changes.py plan.json", "--retries", "2", *(["--nodes", str(ranks)] if ranks > 1 else []), *options
-        )
+        nodes = ["--nodes", str(ranks), *([] if "--shared-directory" in options else ["--separate-directories"])]
+        job = self.submit("python3 changes.py plan.json", "--retries", "2", *(nodes if ranks > 1 else []), *options)
         for attempt in stops:
             until(
                 lambda attempt=attempt: (turns / attempt / "stopped").exists() or self.job(job)["state"] == "failed",
@@ -264,4 +263,5 @@ class SeparateDirectories(ContinuingCase):
         saved = {"out/run/2/0": "2\n", "out/run/2/1": "2\n", "out/same": "0\n"}
         self.assertEqual(self.result(job), {**saved, "rank-1/out/same": "1\n", "rank-1/out/other/1": "1\n"})
         self.assertIn("--shared-directory", self.ok("logs", job))
-        self.assertIn("--shared-directory", self.fnode("submit", *TWO, "--", "true").stderr)
+        undecided = self.lab.json("a", "submit", "--nodes", "2", "--", "true", cwd=self.project)["id"]
+        self.assertIn("--shared-directory", self.lab.json("a", "job", "show", undecided)["options"])

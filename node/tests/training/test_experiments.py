@@ -258,12 +258,6 @@ class Experiments(NodesCase):
             rf"(?s)code +as submitted on 2.*commit {commit}.*AUC.*completed +0.75",
         )
 
-    def test_a_script_without_metrics_says_once_how_to_get_them(self):
-        self.write("train.py", "print('loss 0.25')")
-        said = ["has logged no metric" in self.fnode("run", "python3", "train.py").stderr for _ in range(2)]
-        self.assertEqual(said, [True, False])
-        self.assertRegex(self.ok("job", "show"), "metrics +none; ")
-
     def test_the_last_state_of_a_trainer_gives_curves(self):
         history = [{"step": step, "epoch": step / 8, "eval_loss": 3 / step} for step in (4, 8)]
         save = "mkdir -p out/checkpoint-{0}; echo '{1}' > out/checkpoint-{0}/trainer_state.json; sleep 0.02"

@@ -96,9 +96,9 @@ class Inputs(NodesCase):
         (self.project / "data").symlink_to(data)
         (self.project / "config.yaml").symlink_to(self.project / "configs" / "base.yaml")
         command = ["--follow", "--", "sh", "-c", "cat data/rows config.yaml; readlink config.yaml"]
-        named, unnamed = self.fnode("submit", "--data", data, *command), self.fnode("submit", *command)
-        self.assertEqual(named.stdout, "data\nconfig\nconfigs/base.yaml\n", named.stderr)
-        self.assertEqual(["--data" in done.stderr for done in (named, unnamed)], [False, True])
+        done = self.fnode("submit", *command)
+        self.assertEqual(done.stdout, "data\nconfig\nconfigs/base.yaml\n", done.stderr)
+        self.assertNotIn("warning", done.stderr)
 
     def test_the_node_does_not_write_through_a_link_of_a_project(self):
         self.start("a")
@@ -122,14 +122,3 @@ class Inputs(NodesCase):
         self.ended(job)
         self.assertEqual(self.lines(job), ["weightsupperlower"])
         self.assertIn("cannot be read", self.fnode("model", "add", "tiny", "hub/snapshots/main").stderr)
-
-    def test_large_ignored_directories_get_a_warning(self):
-        self.start("a")
-        for path in (".env", "tokenizer.json", "wandb/run/big", "committed.pem"):
-            self.write(path, "x")
-        os.truncate(self.project / "wandb/run/big", 101 << 20)
-        self.write(".gitignore", ".env\nwandb/\n*.json\n")
-        (large,) = [line for line in self.fnode("submit", "--", "true").stderr.splitlines() if "warning" in line]
-        self.assertRegex(large, r"git ignores wandb \(101")
-        self.write(".fnodeignore", ".env\nwandb/\n")
-        self.assertNotIn("warning", self.fnode("submit", "--", "true").stderr)

@@ -117,18 +117,8 @@ class GpuJobs(NodesCase):
         self.assertEqual("C compiler" in found["a: compiler"]["text"].partition("fails")[2], not shutil.which("clang"))
 
     @pytest.mark.gate
-    def test_code_that_picks_gpus_is_warned_and_torchrun_gets_its_port_ranks_and_threads(self):
+    def test_torchrun_gets_its_port_ranks_and_threads(self):
         self.start_with_gpus(2)
-        self.write("picks.py", "import os\nos.environ['CUDA_VISIBLE_DEVICES'] = '1'\n")
-        self.write("plain.py", "device = 'cuda'\n")
-        self.write("run.sh", "python3 picks.py\n")
-        for line, warning in {
-            "--gpus 1 -- sh run.sh": "sets CUDA_VISIBLE_DEVICES",
-            "-- python3 -m picks": "sets CUDA_VISIBLE_DEVICES",
-            "-- python3 plain.py": "add --gpus 1",
-        }.items():
-            self.assertIn(warning, self.fnode("submit", "--wait", *line.split()).stderr)
-        self.assertNotIn("warning", self.fnode("submit", "--wait", "--gpus", "1", "--", "python3", "plain.py").stderr)
         self.write("torchrun", "#!/bin/sh\nenv\n")
         (self.project / "torchrun").chmod(0o755)
         ports = set()

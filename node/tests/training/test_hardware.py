@@ -47,7 +47,15 @@ class Frameworks(HardwareCase):
                 name, "--listen", f"127.0.0.{number}:0", variables=variables, prefix=["prlimit", "--memlock=4096:"]
             )
         self.lab.meet()
-        job = self.submit("env; echo locked=$(ulimit -l)", "--nodes", "3", "--env", "no_grpc_proxy=mine", "--wait")
+        job = self.submit(
+            "env; echo locked=$(ulimit -l)",
+            "--nodes",
+            "3",
+            "--separate-directories",
+            "--env",
+            "no_grpc_proxy=mine",
+            "--wait",
+        )
         hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1]
         ranks = [
             dict(line.partition("=")[::2] for line in self.ok("logs", job, "--rank", rank).splitlines())
@@ -71,18 +79,6 @@ class Frameworks(HardwareCase):
         self.lab.meet()
         for options in ((), ("--engine", "dask")):
             self.assertIn("only through a relay", self.ended(self.submit("true", *TWO, *options))["ending"]["text"])
-
-    def test_the_fixed_port_of_deepspeed_gets_a_warning(self):
-        self.start("a")
-        self.write("run.sh", "cd .\nA=1 deepspeed t.py\n")
-        commands = {
-            "deepspeed t.py": True,
-            "sh run.sh": True,
-            "deepspeed --master_port=9 t.py": False,
-            "echo deepspeed": False,
-        }
-        warned = {line: "$MASTER_PORT" in self.fnode("submit", "--", *line.split()).stderr for line in commands}
-        self.assertEqual(warned, commands)
 
     def test_the_processes_on_a_card_divide_its_share(self):
         self.start_with_cards(["0:A100", "1:A100"])

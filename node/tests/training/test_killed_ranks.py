@@ -1,6 +1,6 @@
 """A save that a killed rank has left unfinished is no checkpoint, however the ranks keep their directories."""
 
-from node.tests.training.nodes import TWO, NodesCase
+from node.tests.training.nodes import NodesCase
 from testing.lab import until
 from testing import tiers
 
@@ -30,7 +30,7 @@ class KilledRanks(NodesCase):
     def requeued(self, *options, pause_s=600, grace="2s", earlier=False):
         """What the second attempt finds."""
         script = f"exec python3 train.py {pause_s} {'earlier' if earlier else 'first'}"
-        job = self.submit(script, *TWO, "--checkpoint", "out", "--grace", grace, *options)
+        job = self.submit(script, "--nodes", "2", "--checkpoint", "out", "--grace", grace, *options)
         until(lambda: all("ready" in self.fnode("logs", job, "--rank", rank).stdout for rank in (0, 1)))
         until(lambda: not earlier or self.job(job).get("checkpoint"), "a checkpoint")
         self.ok("job", "requeue", job)

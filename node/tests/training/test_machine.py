@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import unittest
 
-from node.tests.training.nodes import TWO, NodesCase
+from node.tests.training.nodes import SHARED, NodesCase
 
 # isort: split
 from testing.lab import until
@@ -43,7 +43,7 @@ class WithoutNamespaces(NodesCase):
             job = self.submit("echo $FNODE_NODE", *options)
             self.ended(job)
             self.assertEqual(self.lines(job), [node])
-        job = self.submit("true", *TWO, "--shared-directory")
+        job = self.submit("true", *SHARED)
         until(lambda: "namespaces" in self.ok("job", "explain", job))
         self.lab.stop("a", "--jobs")
         until(lambda: not self.lab.processes("a"))
@@ -74,7 +74,7 @@ class WithoutNamespaces(NodesCase):
         for node in "ab":
             self.lab.start(node, prefix=WITHOUT_NAMESPACES)
         self.lab.meet()
-        shared = (*TWO, "--shared-directory")
+        shared = SHARED
         job = self.submit("touch $NODE_RANK; until [ -e 0 -a -e 1 ]; do sleep 0.05; done", *shared)
         self.assertEqual(self.ended(job)["state"], "completed")
         self.ok("dataset", "add", "words", ".")

@@ -50,7 +50,7 @@ class Rounds(RanksCase):
         script = """echo "$RANK of $WORLD_SIZE on $NODE_RANK" > rank-$RANK.txt; echo $NODE_RANK > own; echo 1 > same
             echo "$MASTER_ADDR:$MASTER_PORT $PET_NNODES $GLOO_SOCKET_IFNAME $NCCL_SOCKET_IFNAME" > meeting
             python3 -c "import foundations; foundations.log_metric('loss', $RANK, step=1)"; echo log $NODE_RANK"""
-        job = self.submit(script, "--nodes", "2:4", "--processes", "2")
+        job = self.submit(script, "--nodes", "2:4", "--separate-directories", "--processes", "2")
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
         self.assertEqual(len(self.lab.json("b", "jobs")["jobs"]), 1)
         self.assertEqual(self.curve(job, "loss"), [(1, 0)])
@@ -68,7 +68,7 @@ class Rounds(RanksCase):
         self.assertRegex(failed["ending"]["text"], r"^rank 1 on [ab]: .*1: ValueError: 42$")
         self.assertIn("Traceback", self.ok("logs", job))
 
-        refused = self.fnode("submit", "--nodes", "3", "--", "true")
+        refused = self.fnode("submit", "--nodes", "3", "--separate-directories", "--", "true")
         self.assertIn("it needs 3 nodes, but only 2 can run it", refused.stderr)
 
     def test_a_lost_node_uses_no_retry_and_all_parts_are_restored(self):
@@ -195,8 +195,11 @@ class Faults(RanksCase):
         sweep = (
             "program: trial.py\nmethod: grid\nmetric: {name: size, goal: maximize}\nparameters: {x: {values: [1, 2]}}\n"
         )
-        self.write("sweep.yaml", sweep + "resources: {nodes: 2, processes: 1}\n")
-        self.write("pipeline.yaml", "steps:\n  train: {command: python3 trial.py, nodes: 2, processes: 2}\n")
+        self.write("sweep.yaml", sweep + "resources: {nodes: 2, processes: 1, separate_directories: true}\n")
+        self.write(
+            "pipeline.yaml",
+            "steps:\n  train: {command: python3 trial.py, nodes: 2, processes: 2, separate_directories: true}\n",
+        )
         self.ok("sweep", "start", "sweep.yaml", "--wait")
         self.ok("pipeline", "run", "pipeline.yaml", "--wait")
         points = map(json.loads, self.ok("export", "--series", "--format", "json").splitlines())
@@ -221,4 +224,4 @@ class Faults(RanksCase):
         self.assertEqual(
             [words[words.index("--object-store-memory") + 1] for words in (head, worker)], [str(300 << 20)] * 2
         )
-        self.assertRegex(head[head.index("--temp-dir") + 1], "/tmp/ray$")
+        self.assertRegex(head[head.index("--temp-dir") + 1], "/.fnode-tmp/ray$")

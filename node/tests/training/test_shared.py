@@ -6,11 +6,10 @@ import subprocess
 
 import pytest
 
-from node.tests.training.nodes import TWO, BatchCase
+from node.tests.training.nodes import SHARED, BatchCase
 from testing.lab import until
 from testing import tiers
 
-SHARED = (*TWO, "--shared-directory")
 APART = (*SHARED, "--node", "b", "--node", "c")
 # Both ranks draw the same operations. One makes each, and then the other describes all that it sees.
 OPERATIONS = """#!/usr/bin/env python3

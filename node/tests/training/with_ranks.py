@@ -5,7 +5,7 @@ import pathlib
 import shutil
 import sys
 
-from node.tests.training.nodes import TWO, RanksCase
+from node.tests.training.nodes import RanksCase
 from testing.lab import until
 
 DASK = """import os, dask.bag
@@ -35,7 +35,8 @@ class Frameworks(RanksCase):
 
     def run_on_two(self, *words):
         nodes = [word for name in "bcd" for word in ("--node", name)]
-        return self.lab.json("a", "submit", *TWO, *nodes, *words, cwd=self.project)["id"]
+        apart = [] if "--shared-directory" in words else ["--separate-directories"]
+        return self.lab.json("a", "submit", "--nodes", "2", *apart, *nodes, *words, cwd=self.project)["id"]
 
     def weights(self, job):
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
