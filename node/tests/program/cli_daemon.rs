@@ -346,15 +346,19 @@ fn gc_lists_what_fills_the_disk_and_asks_before_last_copies_go() {
         used.set_modified(SystemTime::now() - Duration::from_secs(days * 86_400)).unwrap();
     }
     let would = node.json(&["gc", "--dry-run"]);
-    assert_eq!((&would["environments"], &would["environments_bytes"]), (&json!(1), &json!(700_000_000)), "{would}");
+    assert_eq!(
+        (&would["environments"], &would["environments_bytes"]),
+        (&json!(0), &json!(0)),
+        "it is the last copy: {would}"
+    );
     assert_eq!(would["last_copies"], 0, "jobs keep their files without a limit");
     let text = node.ok(&["gc"]);
-    assert!(text.starts_with("freed 667.6 MiB: ") && text.contains("1 Python environment\n"), "{text}");
     for part in
         ["files of jobs", "Python environments", "small cached results", "logs of this node", "free on the disk"]
     {
         assert!(text.contains(part), "{part}: {text}");
     }
+    assert!(node.ok(&["env", "gc", "--yes"]).starts_with("removed 1 environment (667.6 MiB)"));
     let line = "nothing was removed: 1 file of ended jobs (97.7 KiB) is on no other reachable node; use --yes";
     node.refused(&["gc", "--max-size", "1B"], 2, line);
     let freed = node.json(&["gc", "--max-size", "1B", "--yes"]);

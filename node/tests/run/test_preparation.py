@@ -144,17 +144,17 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.assertNotIn("in every trial", self.fnode(*start).stderr)
         self.assertIn("gives it 3 in every trial", self.fnode(*start, "--", "echo", "${args}", "--lr", "3").stderr)
 
-    def test_earlier_work_names_the_headers_that_have_changed(self):
+    def test_earlier_work_is_refused_if_its_headers_have_changed(self):
         self.write({"job.sh": "#!/bin/sh\n#SBATCH --time=5 --output=out\ntrue\n"})
         self.fnode("submit", "--name=batch", "--sbatch", "job.sh")
         self.fnode("schedule", "add", "@yearly", "--name=yearly-batch", "--sbatch", "job.sh")
         changes = [("job", "rerun", "batch", "--name=again", "--fresh", "."), ("schedule", "edit", "yearly-batch", ".")]
         self.write({"job.sh": "#!/bin/sh\n#SBATCH -t 5 -o out\necho other\n"})
         for change in changes:
-            self.assertNotIn("keeps its earlier", self.fnode(*change).stderr)
+            self.fnode(*change)
         self.write({"job.sh": "#!/bin/sh\n#SBATCH --time=9 --array=1-2\necho other\n"})
         for change in changes:
-            self.assertIn("job.sh has changed #SBATCH --array, --output, --time;", self.fnode(*change).stderr)
+            self.assertIn("job.sh has changed #SBATCH --array, --output, --time;", self.fnode(*change, code=2).stderr)
 
     def test_a_pipeline_that_is_read_again_names_its_changed_variables(self):
         self.write(

@@ -251,8 +251,8 @@ class TwoNodes(ResultsCase):
         self.assertEqual([(job["node"]["name"], job["nodes"]) for job in jobs], [("b", [jobs[0]["node"]["id"]])] * 2)
         self.lab.run("b", "pause")
         done = self.lab.execute([str(program), "deploy"], {"FNODE_HOME": self.lab.home("b")}, cwd=self.project)
-        self.assertIn("the node of this machine takes no jobs", done.stdout + done.stderr)
-        self.assertEqual((done.returncode, self.answer("jobs", node="b")["jobs"][0]["node"]["name"]), (0, "a"))
+        self.assertIn("must run on this machine, but its node takes no jobs", done.stdout + done.stderr)
+        self.assertEqual((done.returncode > 0, len(self.answer("jobs", node="b")["jobs"])), (True, 2))
 
     def test_a_local_job_of_foundations_leaves_only_a_node_that_is_too_small(self):
         self.lab.start("small", "--cpus", "1", "--memory", "400MiB", "--gpus", "0")

@@ -6,3 +6,4 @@ pub mod machine;
 pub mod mask;
 pub mod secret;
 pub mod shell;
+pub mod shell_python;

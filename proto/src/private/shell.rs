@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::machine::is_of_machine;
+use super::shell_python::{PRESENT_PYTHON, ShellPython};
 use crate::ContentId;
 pub use crate::model::shell_ref::{ShellOwner, ShellRef};
 
@@ -27,6 +28,8 @@ pub struct Shell {
     pub values: Variables,
     /// The names of the variables whose values the readers of a job may see.
     pub shown: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub python: Option<ShellPython>,
 }
 
 /// Where the submitted directory is on the machine of its user.
@@ -78,7 +81,7 @@ impl Shell {
                 values.insert(name.clone(), directory.paths.iter().fold(value.clone(), mark));
             }
         }
-        Self { owner, values, shown: BTreeSet::new() }
+        Self { owner, values, shown: BTreeSet::new(), python: None }
     }
 
     /// The variables for a job whose files are in `directory`.
@@ -100,7 +103,7 @@ impl Shell {
     }
 
     /// Earlier work keeps its values, except those that `change` replaces. With new files, it also gets the variables
-    /// that are new in the `present` shell, because the new code may read them.
+    /// that are new in the `present` shell, because the new code may read them, and the Python of that shell.
     pub fn merge(&mut self, present: &Self, change: &ShellRef) {
         self.values.retain(|name, _| !change.replaces.contains(name));
         for (name, value) in &present.values {
@@ -109,6 +112,13 @@ impl Shell {
                 self.shown.remove(name);
                 self.shown.extend(present.shown.get(name).cloned());
             }
+        }
+        if !change.adds_nothing {
+            self.python.clone_from(&present.python);
+        } else if change.replaces.contains(PRESENT_PYTHON)
+            && let (Some(kept), Some(present)) = (&mut self.python, &present.python)
+        {
+            kept.update(present);
         }
         self.owner = present.owner.clone();
     }

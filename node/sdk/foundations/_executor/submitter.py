@@ -16,7 +16,7 @@ from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple, Uni
 from .. import _client, _console, _program, _shell
 from .._cache.storage import container
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
-from .._functions import EXACT_OPTION, FORMAT_OPTION
+from .._functions import FORMAT_OPTION
 from .._functions.project import Project
 from .._functions.sending import Shipment
 from .._jobs import submit_options
@@ -88,7 +88,7 @@ class Submitter:
             words.append(f"--env={worker.RANKS_VARIABLE}=1")
         elif "warm" not in options:
             words.insert(0, "--env=FNODE_WARM=auto")
-        words[:0] = FORMAT_OPTION, EXACT_OPTION
+        words.insert(0, FORMAT_OPTION)
         self._project = Project(os.getcwd(), has_files=not options.get("no_bundle"))
         body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)
         self._prepared_with = dict(os.environ)

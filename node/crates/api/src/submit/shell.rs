@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::private::shell::{ShellOwner, ShellRef};
+use proto::private::shell_python::ShellPython;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,6 +31,10 @@ pub struct ShellRequest {
     pub directories: Vec<String>,
     /// The paths in these values that stay as they are, because they exist and the job does not get them.
     pub unsent: Vec<String>,
+    /// The Python of the shell, as `fnode` describes it. Without it, a job that lists no packages has that of its node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub python: Option<ShellPython>,
 }
 
 /// Variables that the cluster has stored. Only the jobs of their user can get them.

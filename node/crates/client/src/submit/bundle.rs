@@ -21,7 +21,6 @@ use proto::model::blob::{FileKind, os_path, path_text};
 use proto::model::codec;
 use proto::{ContentId, Manifest, ManifestFile};
 
-use super::active_environment::ActiveEnvironment;
 use super::batches;
 use super::bundle_warnings;
 use super::prepare::{Messages, WorkKind};
@@ -65,7 +64,6 @@ pub(super) struct HashedDirectory {
     checkout: Option<CheckoutScan>,
     /// The files that git tracks although its patterns match them.
     tracked: BTreeSet<String>,
-    active: Option<ActiveEnvironment>,
     /// The steps of a pipeline often have the same bundle.
     last: Option<Sent>,
 }
@@ -111,7 +109,7 @@ impl Directories {
         let has_ignored = surveyed.privacy.has_ignored();
         let tracked = if has_ignored { shared::tracked_despite_patterns(&surveyed.dir) } else { BTreeSet::new() };
         let checkout = looked.or(looking.map(JoinHandle::join)).and_then(Result::ok).flatten();
-        Ok(place.insert(HashedDirectory { surveyed, checkout, tracked, active: None, last: None }))
+        Ok(place.insert(HashedDirectory { surveyed, checkout, tracked, last: None }))
     }
 }
 
@@ -160,12 +158,7 @@ impl HashedDirectory {
         let has_private_changes = |list: &PrivateFiles| self.checkout.iter().any(|scan| scan.has_changes_in(list));
         let is_diff_private = private.as_ref().is_some_and(has_private_changes);
         if job.packages() == Packages::Active {
-            let active = self.active.take().map_or_else(|| ActiveEnvironment::read(dir), Ok)?;
-            if job.python.is_empty() && job.image.is_none() {
-                job.set_python(active.python.clone());
-            }
-            bundle.add(api::submit::ACTIVE_PACKAGES, active.requirements());
-            self.active = Some(active);
+            bundle.add(api::submit::ACTIVE_PACKAGES, super::shell_python::freeze(job, dir)?);
         }
         let is_committed = checkout.as_ref().is_some_and(|checkout| !checkout.is_dirty);
         if let Some(text) = super::desk::order_of_times(dir, &bundle.files, job, is_committed) {

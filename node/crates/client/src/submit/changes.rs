@@ -9,6 +9,7 @@ use api::options::Options;
 use api::submit::shell::ShellInfo;
 use api::submit::{Choices, Packages, SubmitRequest};
 use local::package_files::PackageFiles;
+use proto::private::shell_python::PRESENT_PYTHON;
 
 use super::prepare::{WorkKind, prepare};
 use super::sbatch;
@@ -61,12 +62,14 @@ pub async fn change(
             given = given.then(&of_values(job.files.iter().map(|pattern| ("files", pattern.as_str())))?);
         }
     }
-    sbatch::name_kept(client, dir, job, &given).await;
+    sbatch::check_kept(client, dir, job, &given).await?;
     if dir.is_none() {
         if let Some(image) = given.value("image") {
             crate::submit::image::make_ready(client, image, &job.project, is_quiet).await?;
         }
-        let shell = ShellInfo { adds_nothing: true, ..variables::store(client, job, None).await? };
+        let mut shell = ShellInfo { adds_nothing: true, ..variables::store(client, job, None).await? };
+        // A sweep and a checkpoint continue with the versions with which they began.
+        shell.replaces.extend((work == WorkKind::Job).then(|| PRESENT_PYTHON.to_owned()));
         job.add_shell(shell.clone());
         return Ok(given.with_shell(&shell));
     }

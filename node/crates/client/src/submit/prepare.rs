@@ -13,7 +13,7 @@ use proto::Manifest;
 use super::bundle::{Directories, Sent};
 use super::variables;
 use super::{bundle_warnings, chosen_files, earlier_results, hidden_files};
-use super::{gpu_hints, launchers, own_installs, path_hints, slips};
+use super::{gpu_hints, launchers, path_hints, shell_python, slips};
 use crate::Client;
 use crate::error::CliError;
 use crate::report;
@@ -83,8 +83,9 @@ impl Preparation {
         hidden_files::check(client, dir, job, self.is_quiet).await?;
         let directory = self.directories.read(client, dir, job, work, self.is_quiet).await?;
         let mut files = chosen_files::narrow(dir, directory.files(), job)?;
+        shell_python::check_tool(dir, &files, job)?;
 
-        // 3. The node stores the variables of the shell.
+        // 3. The node stores the variables and the Python of the shell.
         job.add_shell(variables::store(client, job, Some((dir, directory.files()))).await?);
 
         // 4. Trials and the jobs of an array lose the checkpoints that were fetched from other jobs.
@@ -104,7 +105,6 @@ impl Preparation {
         messages.warn(bundle_warnings::outside_links(&sent.files, job));
         messages.warn(path_hints::find(client, dir, &sent.files, job).await);
         messages.warn(slips::find_in(dir, job));
-        messages.warn(own_installs::find_in(dir, job));
         messages.warn(gpu_hints::find_in(client, dir, job).await);
         Ok(Some(sent))
     }

@@ -52,6 +52,7 @@ pub(super) async fn store(
         shown,
         directories,
         unsent,
+        python: super::shell_python::describe(job, dir),
         ..ShellRequest::default()
     };
     client.post("/shells", &request).await

@@ -171,12 +171,15 @@ pub async fn collect(
 
 async fn collect_with(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<Collection, NodeError> {
     let (mut collection, cleanup) = (collector::collect(cleanup, options).await?, cleanup.clone());
+    // `fnode env gc` asks before it removes these.
+    let is_asked = options.asked.is_some();
+    let last = if is_asked { cleanup.jobs.last_environments().await? } else { Default::default() };
     blocking(move || {
         if options.removes_spares && !options.dry_run {
             cleanup.context.blobs.remove_spare();
         }
         let unused_for = options.asked.unwrap_or(cleanup.retention).older_than.unwrap_or(ENVIRONMENT_UNUSED);
-        match cleanup.jobs.remove_unused_environments(unused_for, options.dry_run) {
+        match cleanup.jobs.remove_unused_environments(unused_for, last, options.dry_run) {
             Ok(removed) => {
                 collection.environments = removed.len() as u64;
                 collection.environments_bytes = removed.iter().map(|environment| environment.bytes).sum();

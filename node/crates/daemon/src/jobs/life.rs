@@ -100,7 +100,8 @@ async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -
     let mut env = private.secrets.clone();
     let secrets = exec::environment::BuildSecrets::new(env.clone());
     let inputs = timed(&mut times.files, prepare::files(jobs, run, &mut env)).await?;
-    env.extend(timed(&mut times.environment, prepare::python(jobs, &private.given_to(run, &env), secrets)).await?);
+    let given = private.given_to(run, &env);
+    env.extend(timed(&mut times.environment, prepare::python(jobs, &given, secrets, private.python())).await?);
     env.extend(prepare::variables::of_gpus(jobs, run)?);
     timed(&mut times.files, prepare::workspace(jobs, run)).await?;
     env.extend(inputs.mount(run)?);

@@ -257,13 +257,15 @@ impl Jobs {
     pub(crate) fn warm_runtime_info(&self) {
         self.runtime_infos.warm(self);
     }
-    /// Removes Python environments that no job has used for this time. With `dry_run`, only lists them. Blocks.
+    /// Removes Python environments that no job has used for this time, except the `kept` ones. With `dry_run`, only lists
+    /// them. Blocks.
     pub(crate) fn remove_unused_environments(
         &self,
         unused_for: Duration,
+        mut kept: std::collections::BTreeSet<String>,
         dry_run: bool,
     ) -> Result<Vec<Listed>, EnvironmentError> {
-        let in_use = results::runtime_info::environments_in_use(&self.context.home);
-        self.environments.gc(unused_for, &in_use, dry_run)
+        kept.extend(results::runtime_info::environments_in_use(&self.context.home));
+        self.environments.gc(unused_for, &kept, dry_run)
     }
 }

@@ -6,6 +6,7 @@ use api::submit::shell::{SHELL_BYTES_MAX, ShellInfo, ShellRequest};
 use axum::Json;
 use daemon::NodeHandle;
 use proto::private::shell::{Shell, ShellOwner, ShellRef, SubmittedDirectory};
+use proto::private::shell_python::PRESENT_PYTHON;
 use proto::version::Pattern;
 use proto::{ByteSize, GroupSpec};
 
@@ -31,6 +32,7 @@ pub(crate) async fn store(
     let directory = SubmittedDirectory { paths: request.directories.clone(), unsent: request.unsent.clone() };
     let mut shell = Shell::of_variables(owner, &request.variables, &request.named, &directory);
     check(&request, &shell)?;
+    shell.python = request.python;
     for text in request.shown.iter().filter(|text| !text.is_empty()) {
         let pattern =
             Pattern::parse(text).map_err(|error| ErrorBody::bad_input(error.to_string(), "see fnode.toml"))?;
@@ -92,7 +94,7 @@ pub async fn settle_request(node: &NodeHandle, spec: &mut GroupSpec, job: &mut S
 }
 
 async fn merge(node: &NodeHandle, kept: Option<ShellRef>, change: &ShellRef) -> Result<Option<ShellRef>, ApiError> {
-    let changes_nothing = change.adds_nothing && change.replaces.is_empty();
+    let changes_nothing = change.adds_nothing && change.replaces.iter().all(|name| name == PRESENT_PYTHON);
     if kept.as_ref().map_or(changes_nothing, |kept| kept.id == change.id) {
         return Ok(kept);
     }

@@ -63,6 +63,9 @@ async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Re
     let args = SubmitArgs { dir: Some(dir), command: vec!["true".to_owned()], options, ..SubmitArgs::default() };
     let mut job = crate::submit::request(&args)?;
     prepare(client, &mut job, args.files(), WorkKind::Job, output.is_json()).await?;
+    if job.environment.is_none() {
+        job.choose_packages(api::submit::Packages::None);
+    }
     Ok(job)
 }
 

@@ -9,6 +9,7 @@ use proto::private::machine::is_of_machine;
 use proto::private::mask::Masks;
 use proto::private::secret::{NamedSecret, SecretOwner};
 use proto::private::shell::{SET_BY_NODE, Shell, ShellRef, Variables, mark_of};
+use proto::private::shell_python::ShellPython;
 use proto::workspace::WorkspaceOrigin;
 
 use crate::error::{NodeError, system};
@@ -41,6 +42,10 @@ impl JobValues {
         let all = Masks::new(of_secrets.flatten().chain(credentials));
         masks::store(&run.context.home, run.attempt, &all, !secrets.is_empty()).map_err(|error| system(&error))?;
         Ok(Self { secrets, shell })
+    }
+
+    pub(crate) fn python(&self) -> Option<&ShellPython> {
+        self.shell.as_ref()?.python.as_ref()
     }
 
     /// The attempt as the steps see it that start programs: the variables of the shell count as given, except those that
