@@ -160,12 +160,13 @@ class GpuJobs(NodesCase):
         self.ended(first)
         self.printed(self.submit(load.format(0)), "builds")
 
-    def test_srun_warns_that_the_tasks_of_an_mpi_program_do_not_meet(self):
+    def test_srun_refuses_an_mpi_program_whose_tasks_would_not_meet(self):
         self.start("a")
         self.write("job.sh", "#!/bin/bash\n#SBATCH -n 2\nsrun python3 ranks.py\n")
-        for code, is_warned in (("if False: from mpi4py import MPI", True), ("pass", False)):
+        for code, is_refused in (("if False: from mpi4py import MPI", True), ("pass", False)):
             self.write("ranks.py", code)
-            self.assertEqual("rank 0 of 1" in self.ok("submit", "--follow", "--sbatch", "job.sh"), is_warned)
+            done = self.lab.call("a", "submit", "--follow", "--sbatch", "job.sh", cwd=self.project)
+            self.assertEqual(("rank 0 of 1" in done.stdout + done.stderr, done.returncode != 0), (is_refused,) * 2)
 
     @pytest.mark.gate
     def test_a_job_without_a_memory_reservation_is_killed_first(self):

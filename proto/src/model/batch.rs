@@ -8,31 +8,35 @@ use crate::model::capacity::{Capacity, Requirement, Reservation, UnmetRequiremen
 /// The labels that the headers name, as in `gpu&a100|h100`. `|` binds more tightly.
 pub const LABELS: &str = "SBATCH_CONSTRAINT";
 /// Names of nodes, separated by commas.
-pub const NODES: &str = "SBATCH_NODELIST";
 pub const EXCLUDED: &str = "SBATCH_EXCLUDE";
 /// These are set or absent.
 pub const EXCLUSIVE: &str = "SBATCH_EXCLUSIVE";
 pub const ALL_MEMORY: &str = "SBATCH_ALL_MEMORY";
 pub const SINGLETON: &str = "SBATCH_SINGLETON";
 
+/// Why the headers of a script cannot be met.
+#[derive(Debug, PartialEq, Eq)]
+pub enum HeaderError {
+    /// No node or pool has a label with this name, or with one of these alternatives.
+    UnknownLabel(String),
+    TooFewNodes,
+}
+
 /// Fits a requirement to the `nodes`, each with its name, and to the labels of pools. Returns notes for the user.
-/// `None` if the headers leave no node.
+///
+/// # Errors
+/// [`HeaderError`].
 pub fn adapt(
     required: &mut Requirement,
     variables: &BTreeMap<String, String>,
     nodes: &[(String, &Capacity)],
     of_pools: &BTreeSet<&str>,
-) -> Option<Vec<String>> {
+) -> Result<Vec<String>, HeaderError> {
     let list = |name: &str, separator: char| -> Vec<&str> {
         variables.get(name).map(|text| text.split(separator).collect()).unwrap_or_default()
     };
-    let lacks_all = |names: &[&str]| !names.is_empty() && !nodes.iter().any(|node| names.contains(&node.0.as_str()));
-    let (named, excluded, mut notes) = (list(NODES, ','), list(EXCLUDED, ','), Vec::new());
-    if lacks_all(&named) {
-        required.nodes.retain(|name| !named.contains(&name.as_str()));
-        notes.push(format!("ignoring --nodelist, because there is no node {}; see fnode node list", named[0]));
-    }
-    if lacks_all(&excluded) {
+    let (excluded, mut notes) = (list(EXCLUDED, ','), Vec::new());
+    if !excluded.is_empty() && !nodes.iter().any(|node| excluded.contains(&node.0.as_str())) {
         notes.push(format!("ignoring --exclude, because there is no node {}; see fnode node list", excluded[0]));
     }
     let mut allowed: Vec<_> =
@@ -42,10 +46,7 @@ pub fn adapt(
     for choice in list(LABELS, '&') {
         let exists = |key: &&str| of_pools.contains(key) || nodes.iter().any(|node| node.1.labels.contains_key(*key));
         match &choice.split('|').filter(exists).collect::<Vec<_>>()[..] {
-            [] => {
-                required.labels.remove(choice);
-                notes.push(format!("ignoring the partition or constraint {choice}, because no node has such a label; see fnode node label"));
-            }
+            [] => return Err(HeaderError::UnknownLabel(choice.to_owned())),
             [one] => {
                 required.labels.entry((*one).to_owned()).or_default();
             }
@@ -55,7 +56,7 @@ pub fn adapt(
     if allowed.len() < before {
         required.nodes = allowed.iter().map(|node| node.0.clone()).collect();
         if allowed.is_empty() {
-            return None;
+            return Err(HeaderError::TooFewNodes);
         }
     }
     // Quotas count what a job asks for, so it asks for what each of its possible nodes has.
@@ -74,7 +75,7 @@ pub fn adapt(
             ));
         }
     }
-    Some(notes)
+    Ok(notes)
 }
 
 /// Lets the job reserve what its headers ask for on whichever node it gets.
@@ -99,11 +100,12 @@ mod tests {
         let all = [("x", 0), ("y", 2), ("z", 4)].map(node);
         let nodes: Vec<_> = ["a", "b", "c"].map(str::to_owned).into_iter().zip(&all).collect();
         for (headers, expected) in [
-            (&[(LABELS, "gone&y|other")][..], Some(("y", 1_000, 0, 1))),
-            (&[(LABELS, "x|y"), (EXCLUDED, "a,old")], Some(("b", 1_000, 0, 0))),
-            (&[(EXCLUSIVE, "1")], Some(("", 4_000, 0, 1))),
-            (&[(EXCLUSIVE, "1"), (LABELS, "z")], Some(("z", 8_000, 4, 0))),
-            (&[(EXCLUDED, "a,b,c")], None),
+            (&[(LABELS, "y|other")][..], Ok(("y", 1_000, 0, 0))),
+            (&[(LABELS, "gone&y")], Err(HeaderError::UnknownLabel("gone".to_owned()))),
+            (&[(LABELS, "x|y"), (EXCLUDED, "a,old")], Ok(("b", 1_000, 0, 0))),
+            (&[(EXCLUSIVE, "1")], Ok(("", 4_000, 0, 1))),
+            (&[(EXCLUSIVE, "1"), (LABELS, "z")], Ok(("z", 8_000, 4, 0))),
+            (&[(EXCLUDED, "a,b,c")], Err(HeaderError::TooFewNodes)),
         ] {
             let (mut job, variables) =
                 (Requirement::default(), headers.iter().map(|it| (it.0.into(), it.1.into())).collect());

@@ -19,6 +19,8 @@ pub struct ProjectFile {
     pub withhold: Vec<String>,
     /// Patterns of private files that the readers of a job may fetch.
     pub shared: Vec<String>,
+    /// Names and patterns of the modules and environments in batch scripts that the job's own environment replaces.
+    pub provided: Vec<String>,
 }
 
 /// Reads the file in `dir`, or else the nearest one above it. The search ends at the top of the repository, and outside

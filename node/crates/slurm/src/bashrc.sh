@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Each bash of a batch job reads this file first. It leads the lines that activate an environment to that of the job,
-# unless the node has the one that they name. The braces keep it out of the trace of `bash -x`.
+# Each bash of a batch job reads this file first. If the node lacks an environment that a line activates, `provided.rs`
+# ends the job, or else the line gets that of the job. The braces keep it out of the trace of `bash -x`.
 {
     # A profile may have replaced the path, also the one that `#!/bin/bash -l` reads. Returns its argument.
     fnode_keep_path() {
@@ -10,7 +10,7 @@
     fnode_keep_path 0
 
     fnode_activate() {
-        echo "fnode: this node has no environment $1, so the script uses the job's; requirements.txt or environment.yml lists its packages" >&2
+        "$FNODE_BIN" batch activate "$1" || exit
         local prefix=$FNODE_BATCH_PREFIX
         fnode_keep_path 0
         PATH=${prefix:+$prefix/bin:}$PATH

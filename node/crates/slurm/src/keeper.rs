@@ -203,9 +203,13 @@ impl Keeper {
             }
             &KeeperRequest::Signal { step, number } => drop(tokio::spawn(self.clone().signal(step, number))),
             &KeeperRequest::End(code) => drop(self.exit_code.set(code)),
+            KeeperRequest::Fail(message) => {
+                say(&format!("fnode: {message}"));
+                self.exit_code.get_or_init(|| 1);
+            }
         }
         SessionFrame::Output(response).write(&mut writer).await?;
-        if matches!(request, KeeperRequest::End(_)) {
+        if matches!(request, KeeperRequest::End(_) | KeeperRequest::Fail(_)) {
             // The relay ends with this process, so the client must have the response first.
             let _ = reader.read_u8().await;
             self.ended.notify_one();

@@ -7,6 +7,7 @@ mod files;
 mod keeper;
 mod link;
 mod placement;
+mod provided;
 mod scontrol;
 mod srun;
 mod tasks;
@@ -43,10 +44,8 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             "relay" => link::relay().await,
             "srun" => srun::run(words).await,
             "scontrol" => scontrol::run(words).await,
-            "module" | "ml" => {
-                say(&format!("fnode: warning: ignoring module {}; the job has its own packages", words.join(" ")));
-                Ok(0)
-            }
+            "module" | "ml" => provided::module(words).await,
+            "activate" => provided::environment(words).await,
             _ => Err(match MISSING.iter().find(|missing| missing.0 == name) {
                 Some((_, remedy)) => format!("a job of fnode has no such command; {remedy}"),
                 None => "this command is internal; use fnode submit --sbatch".to_owned(),

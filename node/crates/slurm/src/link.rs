@@ -44,6 +44,8 @@ pub(crate) enum KeeperRequest {
     },
     /// Ends the job on this node with an exit code.
     End(u8),
+    /// Lets the job fail, and says why in its log.
+    Fail(String),
 }
 
 pub(crate) fn directory(variables: &VariableMap) -> PathBuf {

@@ -79,9 +79,9 @@ pub(crate) async fn run(words: &[String]) -> Result<u8, String> {
     let binds_gpus = given.remove("gpu-bind").as_deref().unwrap_or(text(&own, "SLURM_GPU_BIND")) != "none";
     // Without the interface, each process of an MPI program would compute everything alone.
     let remedy = "fnode starts no ranks of MPI, so use mpirun on one node";
-    take(&mut given, "mpi", |kind| (kind == "none" || step.tasks == 1).then_some(()), remedy)?;
-    if step.tasks > 1 && uses_mpi(command) {
-        say("srun: warning: fnode starts no ranks of MPI, so each task is rank 0 of 1; use mpirun on one node");
+    let is_alone = take(&mut given, "mpi", |kind| (kind == "none" || step.tasks == 1).then_some(()), remedy)?.is_some();
+    if step.tasks > 1 && !is_alone && uses_mpi(command) {
+        return Err(format!("each task would be rank 0 of 1; {remedy}, or add --mpi=none for independent tasks"));
     }
     own.extend(given.remove("open-mode").map(|mode| ("SLURM_OPEN_MODE".to_owned(), format!("{mode:.1}"))));
     let mut order = order(&mut given, command, own.clone(), &base)?;

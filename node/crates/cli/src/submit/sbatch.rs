@@ -14,7 +14,7 @@ use client::error::{CliError, plain};
 use client::options::{of_values, of_words};
 use client::submit::prepare::WorkKind;
 use client::submit::sbatch::translation::{self, Translation};
-use client::submit::sbatch::{headers, interpreter, unread_arguments};
+use client::submit::sbatch::{headers, interpreter, provided};
 use client::text_file;
 
 /// Slurm's default limit for the size of a script.
@@ -102,7 +102,7 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     let script = locate(args.dir(), given).map_err(wrong)?;
     let text = text_file::read(&args.dir().join(&script), SCRIPT_MAX, "name a script that you can read")?;
     interpreter(&text).map_err(wrong)?;
-    let mut warnings = slips(&text, arguments);
+    let mut warnings = Vec::from_iter(slip(arguments));
     let headers = headers::read(&text, &mut warnings).map_err(wrong)?;
     let mut translation = Translation::new(headers, &args.options).map_err(wrong)?;
     let (after, of_job): (Vec<String>, Vec<String>) =
@@ -121,6 +121,8 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     }
     translation.variable("SLURM_JOB_NAME", options.value("name"));
     translation.variable(translation::IMAGE_VARIABLE, options.value("image"));
+    let provided = provided(args.dir())?.join(",");
+    translation.variable(translation::PROVIDED_VARIABLE, Some(provided).filter(|names| !names.is_empty()));
     let variables: Vec<String> =
         translation.variables.iter().map(|(name, value)| format!("--env={name}={value}")).collect();
     args.options = of_words(&variables)?.then(&options);
@@ -141,19 +143,8 @@ fn locate(dir: &Path, given: &str) -> Result<String, String> {
     }
 }
 
-/// Warnings about what works differently here, or was probably meant differently.
-fn slips(script: &str, arguments: &[String]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let has = |starts: &[&str]| script.lines().any(|line| starts.iter().any(|it| line.trim_start().starts_with(it)));
-    if has(&["module load", "module add"]) {
-        let text = "nodes may lack your modules; list the packages in requirements.txt or \
-                    environment.yml, or use --image";
-        warnings.push(text.to_owned());
-    }
-    warnings.extend(unread_arguments(script, arguments));
-    let is_ours = |word: &&String| ["--dry-run", "--follow", "--wait", "--json"].contains(&word.as_str());
-    if let Some(word) = arguments.iter().find(is_ours) {
-        warnings.push(format!("{word} is an argument of the script; options of fnode come before --sbatch"));
-    }
-    warnings
+/// Warns about an option of fnode that has become an argument of the script.
+fn slip(arguments: &[String]) -> Option<String> {
+    let word = arguments.iter().find(|word| ["--dry-run", "--follow", "--wait", "--json"].contains(&word.as_str()))?;
+    Some(format!("{word} is an argument of the script; options of fnode come before --sbatch"))
 }

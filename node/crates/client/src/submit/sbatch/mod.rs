@@ -15,36 +15,54 @@ use proto::model::sharing::BATCH_COMMAND;
 pub(super) use proto::model::sharing::is_batch;
 
 use crate::Client;
-use crate::report;
+use crate::error::CliError;
 use crate::submit::stored;
 
-/// Headers are read once. So this warns if earlier work gets other resources, or the files of `dir` with other headers.
-pub(super) async fn name_kept(client: &mut Client, dir: Option<&Path>, job: &SubmitRequest, given: &Options) {
-    let Some(script) = job.command.get(BATCH_COMMAND.len()).filter(|_| is_batch(&job.command)) else { return };
-    if given.has("cpus memory gpus nodes array signal") {
-        report::note("warning: the script keeps its earlier SLURM_* variables; for new ones, give it with --sbatch");
+/// Headers are read once. So this refuses earlier work with other tasks, or with the files of `dir` and other headers.
+pub(super) async fn check_kept(
+    client: &mut Client,
+    dir: Option<&Path>,
+    job: &SubmitRequest,
+    given: &Options,
+) -> Result<(), CliError> {
+    let Some(script) = job.command.get(BATCH_COMMAND.len()).filter(|_| is_batch(&job.command)) else { return Ok(()) };
+    let refuse = |what: String| Err(CliError::usage(what, format!("give the script anew, with --sbatch {script}")));
+    if let Some(name) = ["cpus", "gpus", "nodes", "array", "signal"].into_iter().find(|name| given.has(name)) {
+        return refuse(format!("with another --{name}, the script would keep its earlier SLURM_* variables"));
     }
+    let Some(dir) = dir else { return Ok(()) };
     let files = stored::manifest(client, &job.bundle).await.unwrap_or_default();
     let Some(old) = stored::text(client, &files, script).await else {
-        return report::note(&format!(
-            "warning: this node lacks the earlier {script}, so it cannot be compared; if you have changed its \
-             #SBATCH lines, give it anew with --sbatch"
-        ));
+        return refuse(format!("this node lacks the earlier {script}, so its headers cannot be compared"));
     };
-    let new = dir.map_or_else(|| old.clone(), |dir| crate::submit::desk::read(&dir.join(script)));
-    if let Some(warning) = unread_arguments(&new, &job.command[BATCH_COMMAND.len() + 1..]) {
-        report::note(&format!("warning: {warning}"));
-    }
+    let new = crate::submit::desk::read(&dir.join(script));
     let [old, new] = [old, new].map(|text| headers::read(&text, &mut Vec::new()).unwrap_or_default());
     let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
     let changed: BTreeSet<String> = changed.map(|name| format!("--{name}")).collect();
-    if !changed.is_empty() {
-        report::note(&format!(
-            "warning: the job keeps its earlier options, although {script} has changed #SBATCH {}; to apply \
-             its headers, give it anew with --sbatch",
-            Vec::from_iter(changed).join(", ")
-        ));
+    if changed.is_empty() {
+        return Ok(());
     }
+    refuse(format!(
+        "the job would keep its options, but {script} has changed #SBATCH {}",
+        Vec::from_iter(changed).join(", ")
+    ))
+}
+
+/// The modules and the environments that a script in `dir` may ask for although its node lacks them: those that
+/// `fnode.toml` lists, that of `environment.yml`, and the active one.
+pub fn provided(dir: &Path) -> Result<Vec<String>, CliError> {
+    let mut names = local::project_file::read(dir).map_err(CliError::Wrong)?.provided;
+    for file in ["environment.yml", "environment.yaml"] {
+        let text = crate::submit::desk::read(&dir.join(file));
+        let name = text.lines().find_map(|line| line.strip_prefix("name:")?.split_whitespace().next());
+        names.extend(name.map(|name| name.trim_matches(['"', '\'']).to_owned()));
+    }
+    names.extend(["CONDA_DEFAULT_ENV", "VIRTUAL_ENV"].into_iter().filter_map(|name| std::env::var(name).ok()));
+    let active = std::env::var_os("VIRTUAL_ENV").zip(dir.canonicalize().ok());
+    names.extend(
+        active.and_then(|(active, dir)| Some(Path::new(&active).strip_prefix(dir).ok()?.display().to_string())),
+    );
+    Ok(names)
 }
 
 /// The words after `#!`.
@@ -52,12 +70,4 @@ pub fn interpreter(script: &str) -> Result<Vec<&str>, String> {
     let first = script.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
     let words = Some(first.split_whitespace().collect::<Vec<_>>()).filter(|words| !words.is_empty());
     words.ok_or_else(|| "the first line names no interpreter; begin the script with #!/bin/bash".to_owned())
-}
-
-/// Tables list the arguments of a job as its parameters, so a shell script must not drop them.
-pub fn unread_arguments(script: &str, arguments: &[String]) -> Option<String> {
-    let is_shell = interpreter(script).is_ok_and(|words| words.iter().any(|word| word.ends_with("sh")));
-    let uses = ["$@", "$*", "$1", "$2", "${@", "${*", "${1", "${2", "getopts", "$argv"];
-    let first = arguments.first().filter(|_| is_shell && !uses.iter().any(|it| script.contains(it)))?;
-    Some(format!("the script never reads its arguments, so {first} has no effect; pass them on with \"$@\""))
 }

@@ -97,7 +97,6 @@ fn layout(headers: &mut SlurmOptions, given: &Options, out: &mut Translation) ->
         }
         nodes = Some((count, count));
         names.iter().for_each(|name| out.option("node", name));
-        out.variable(batch::NODES, Some(names.join(",")));
     }
     let needed = tasks.zip(tasks_per_node).map_or(1, |(tasks, each)| tasks.div_ceil(each));
     if let Some(tasks @ 2..) = tasks.filter(|_| nodes.is_none() && tasks_per_node.is_none()) {

@@ -17,6 +17,9 @@ pub const DIRECTORY_VARIABLE: &str = "SBATCH_CHDIR";
 /// Set if the job runs in a container.
 pub const IMAGE_VARIABLE: &str = "SBATCH_CONTAINER";
 
+/// The modules and the environments that the job's own environment replaces, separated by commas.
+pub const PROVIDED_VARIABLE: &str = "SBATCH_PROVIDED";
+
 /// Headers without which the script computes the same, and what to use instead.
 const IGNORED: [(&str, &str); 5] = [
     (
@@ -158,10 +161,10 @@ impl Translation {
             "output" | "error" | "input" => self.variable(&format!("SBATCH_{}", name.to_uppercase()), Some(value)),
             "open-mode" => self.variable("SLURM_OPEN_MODE", value.to_lowercase().get(..1)),
             "partition" => {
-                self.add_labels(&value.replace(',', "|"));
+                self.add_labels(&value.replace(',', "|"))?;
                 self.variable("SLURM_JOB_PARTITION", value.split(',').next());
             }
-            "constraint" => self.add_labels(value),
+            "constraint" => self.add_labels(value)?,
             "exclusive" if !["", "exclusive", "user", "mcs", "topo"].contains(&value) => {
                 return Err(bad("remove the value"));
             }
@@ -198,13 +201,12 @@ impl Translation {
         Ok(())
     }
 
-    /// The accepting node drops the labels that no node has, and chooses among alternatives.
-    fn add_labels(&mut self, text: &str) {
+    /// The accepting node refuses the labels that no node has, and chooses among alternatives.
+    fn add_labels(&mut self, text: &str) -> Result<(), String> {
         let is_nested =
             text.split('(').skip(1).any(|rest| rest.split(')').next().is_some_and(|inner| inner.contains('&')));
         if is_nested || text.contains(['*', '!']) {
-            self.warnings.push(format!("ignoring the constraint {text}; choose the nodes with --label or --node"));
-            return;
+            return Err(format!("fnode cannot honour the constraint {text}; give --label or --node before --sbatch"));
         }
         for choice in text.replace(['[', ']', '(', ')'], "").split(['&', ',']).filter(|choice| !choice.is_empty()) {
             if choice.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter)) {
@@ -214,6 +216,7 @@ impl Translation {
                 self.variables.get(batch::LABELS).map_or(choice.to_owned(), |others| format!("{others}&{choice}"));
             self.variable(batch::LABELS, Some(all));
         }
+        Ok(())
     }
 
     fn add_dependencies(&mut self, value: &str) -> Result<(), &'static str> {
@@ -306,7 +309,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_honoured_is_refused() {
-        let wrong = "--gres=shard:1|-x a[|--hold|-c $N|-N2 -G3|-N2 -w a|-d afterok:7";
+        let wrong = "--gres=shard:1|-x a[|--hold|-c $N|-N2 -G3|-N2 -w a|-d afterok:7|-C a100*2";
         for headers in wrong.split('|') {
             assert!(options(headers, &Options::default()).unwrap_err().contains("; "), "{headers}");
         }
