@@ -123,9 +123,10 @@ class SshHosts(NetworkTest):
         def deploy(kind):
             text = f"job_deployment_env: {kind}\nssh_config: {{host: beta, user: lou}}\n"
             (project / "config/far.config.yaml").write_text(text)
-            return self.call("sh", "-c", "cd project; ../foundations deploy --env far --entrypoint main.py 2>&1").stdout
+            line = "cd project; ../foundations deploy --env far --entrypoint main.py 2>&1; echo code $?"
+            return self.call("sh", "-c", line).stdout
 
-        self.assertRegex(deploy("ssh"), "(?s)fnode node add lou@beta.*ran on alpha")
-        self.assertRegex(deploy("gcp"), "(?s)fnode pool add gcp.*ran on alpha")
+        self.assertRegex(deploy("ssh"), "(?s)fnode node add lou@beta.*code 2")
+        self.assertRegex(deploy("gcp"), "(?s)fnode pool add gcp.*code 2")
         self.add("beta")
         self.assertIn("ran on beta", deploy("ssh"))

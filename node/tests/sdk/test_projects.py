@@ -80,7 +80,11 @@ class Projects(cases.Nodes):
         self.project("v1_stages")
         lines = self.run_script("project_code/driver.py", path=os.getcwd())
         self.assertEqual(lines, [])
-        jobs = [job for job in _client.default().jobs(project=os.path.basename(os.getcwd())) if job["name"].startswith("stages")]
+        jobs = [
+            job
+            for job in _client.default().jobs(project=os.path.basename(os.getcwd()))
+            if job["name"].startswith("stages")
+        ]
         self.assertEqual(len(jobs), 1)
         job = foundations.Deployment(jobs[0]["id"])
         job.wait_for_deployment_to_complete(log_output=False)
@@ -168,9 +172,11 @@ class Projects(cases.Nodes):
 
     def test_a_driver_imports_from_its_directory_and_from_the_root(self):
         self.project("v2_beside")
+        with self.printed(), self.assertRaisesRegex(foundations.ConfigurationError, "there is no pool gcp"):
+            foundations.deploy(env="cloud", entrypoint="project_code.driver")
         for entrypoint in ("project_code.driver", "project_code/driver.py"):
             with self.printed():
-                job = foundations.deploy(env="cloud", entrypoint=entrypoint)
+                job = foundations.deploy(env="scheduler", entrypoint=entrypoint)
             job.wait_for_deployment_to_complete(log_output=False)
             self.assertEqual(job.get_true_job_status(), "completed", job.get_job_logs())
             self.assertEqual(job.get_metric("score"), 0.5)
@@ -180,6 +186,8 @@ class Projects(cases.Nodes):
         os.chdir("model")
         # The search runs in a subdirectory, but the configurations are in the root directory.
         shutil.copytree(os.path.join(copy, "config"), "config")
+        with self.printed(), self.assertRaisesRegex(foundations.ConfigurationError, "worker's `volumes`; remove it"):
+            foundations.submit(job_directory="..", command="model/main.py")
         lines = self.run_script("search.py")
         self.assertEqual([line.split()[0] for line in lines], ["0.25", "0.5"])
         for line in lines:
@@ -187,7 +195,7 @@ class Projects(cases.Nodes):
             log = job.get_job_logs()
             self.assertEqual(job.get_true_job_status(), "completed", log)
             self.assertIn("no-such-package==1.15.2", log)
-            self.assertRegex(log, "fnode: requirements.txt could not be installed .*; the job goes on with the node's")
+            self.assertRegex(log, "fnode: requirements.txt could not be installed .*; a lenient job has the node's")
             self.assertNotIn("dessa", log)
             self.assertEqual((job.get_metric("best:loss"), job.get_metric("epochs")), (1 - float(line.split()[0]), 3))
             self.assertEqual(job.get_param("sizes_1_0"), 5)

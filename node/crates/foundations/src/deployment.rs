@@ -5,11 +5,13 @@ use std::path::Path;
 use crate::config::DEPLOYMENT;
 use crate::console::Console;
 use crate::error::AtlasError;
+use crate::submission::is_lenient;
 use api::node::{AcceptingState, NodeStatus, Nodes};
 use api::options::Options;
 use api::submit::SubmitRequest;
 use cli::hosts::HOST_LABEL;
 use client::Client;
+use client::error::CliError;
 use yaml::{Map, read_map};
 
 /// The options with which a caller describes the machines for a job.
@@ -30,7 +32,7 @@ impl ChosenConfig<'_> {
 }
 
 /// The option of `fnode submit` that sends a job to the place of its configuration. If the cluster lacks that place,
-/// there is only a warning. A place in the `options` of the caller has precedence.
+/// only a lenient job runs. A place in the `options` of the caller has precedence.
 pub(crate) async fn option(
     client: &mut Client,
     config: ChosenConfig<'_>,
@@ -45,6 +47,10 @@ pub(crate) async fn option(
             let Some(obstacle) = obstacle(node, &options.request()) else {
                 return Ok(Some(format!("--node={}", node.id)));
             };
+            if !is_lenient(&options.words()) {
+                let what = format!("the job must run on this machine, but its node {obstacle}");
+                return Err(CliError::usage(what, "use the configuration scheduler, or name a node").into());
+            }
             console.warning(&format!("the node of this machine {obstacle}, so the job runs on this cluster"));
             return Ok(None);
         }
@@ -71,6 +77,9 @@ pub(crate) async fn option(
         }
         _ => return Ok(None),
     };
+    if !is_lenient(&options.words()) {
+        return Err(CliError::usage(missing, format!("add it with: {command}")).into());
+    }
     console.warning(&format!("{missing}, so the job runs on this cluster; add it with: {command}"));
     Ok(None)
 }
@@ -92,6 +101,9 @@ pub(crate) fn warn_laptop(config: ChosenConfig<'_>, options: &[String], console:
         settings(config, options)?.as_ref().and_then(|it| config.deployment(it))
     {
         let remedy = "choose its place with the option node or pool";
+        if !is_lenient(options) {
+            return Err(CliError::usage(format!("a laptop cannot follow {DEPLOYMENT}: {kind}"), remedy).into());
+        }
         console.warning(&format!("a laptop ignores {DEPLOYMENT}: {kind}, so the job runs on this cluster; {remedy}"));
     }
     Ok(())

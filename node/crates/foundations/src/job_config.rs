@@ -85,6 +85,8 @@ pub(crate) struct JobConfig {
     pub(crate) environment: Vec<(String, String)>,
     /// The container image in `worker`.
     pub(crate) image: Option<String>,
+    /// The first key that may change what the job computes, and that fnode cannot follow. Only a lenient job ignores it.
+    pub(crate) refusal: Option<String>,
 }
 
 /// Reads the configuration in the directory of a job. Without a file, all fields are `None`. Messages about ignored
@@ -105,7 +107,9 @@ pub(crate) fn read(directory: &Path, warnings: &mut Vec<String>) -> Result<JobCo
         let place = format!("{}:{line}", path.display());
         let Some((_, kind, expected)) = KEYS.iter().find(|(known, ..)| known == key) else {
             let known: Vec<&str> = KEYS.iter().map(|(known, ..)| *known).collect();
-            warnings.push(format!("{place}: `{key}` is not known{}; it is ignored", suggestion(key, &known)));
+            let cause = format!("{place}: `{key}` is not known{}", suggestion(key, &known));
+            warnings.push(format!("{cause}; it is ignored"));
+            config.refusal.get_or_insert(format!("{cause}; correct or remove it, or let it begin with x-"));
             continue;
         };
         if *value == Value::Null {
@@ -161,12 +165,24 @@ fn take(config: &mut JobConfig, entry: &YamlEntry, path: &str, warnings: &mut Ve
         ("parallel_stages", Value::Bool(is_parallel)) => config.parallel_stages = Some(*is_parallel),
         ("worker", Value::Map(worker)) => {
             config.environment = environment(worker, path, warnings)?;
+            let is_refused = |entry: &&YamlEntry| entry.value != Value::Null && changes_the_work(&entry.key);
+            if let Some(YamlEntry { key, line, .. }) = worker.entries.iter().find(is_refused) {
+                config.refusal.get_or_insert(format!("{path}:{line}: no job can have worker's `{key}`; remove it"));
+            }
             config.image = worker.get("image").map(|entry| plain(&entry.value)).filter(|name| !name.is_empty());
         }
         ("schedule", Value::Map(schedule)) => config.schedule = Some(schedule.clone()),
         (key, _) => warnings.push(format!("{place}: `{key}` has no effect here; it is ignored")),
     }
     Ok(())
+}
+
+/// Whether a job without this key of `worker` may run something else, or see other files.
+fn changes_the_work(key: &str) -> bool {
+    let is_known =
+        WORKER_KEYS.iter().any(|(known, ..)| *known == key) || WORKER_MORE.split_whitespace().any(|it| it == key);
+    !is_known
+        || ["entrypoint", "command", "args", "working_dir", "workingDir", "volumes", "volumes_from"].contains(&key)
 }
 
 fn log_level(value: &Value, place: &str) -> Result<String, ConfigError> {

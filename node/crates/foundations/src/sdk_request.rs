@@ -45,7 +45,7 @@ pub fn sdk_request(args: impl Iterator<Item = OsString>) -> ExitCode {
         "object-stores" => ObjectStores::in_file(path, Console::json())
             .map(|stores| json!(stores).to_string())
             .map_err(AtlasError::from),
-        "parallel-stages" => read_config(path, Console::json())
+        "parallel-stages" => read_config(path, true, Console::json())
             .map(|config| (config.parallel_stages == Some(true)).to_string())
             .map_err(AtlasError::from),
         "submit" | "prepare" => match serde_json::from_reader(std::io::stdin().lock()) {

@@ -25,6 +25,7 @@ use client::project;
 use client::submit::prepare::WorkKind;
 use yaml::ConfigError;
 
+pub(crate) const LENIENT: &str = "--environment=lenient";
 const STARTED: &str = "Job submission started. Ctrl-C to cancel.";
 
 /// Sizes of a bundle, in megabytes, above which a warning is printed, with their descriptions.
@@ -126,7 +127,14 @@ impl JobRequest {
         if self.options.iter().any(|option| option.starts_with("--image=")) {
             self.options.push("--no-entrypoint".to_owned());
         } else if let Some(image) = &self.image {
-            self.options.extend(crate::worker_image::options(image, has_engine, console)?);
+            self.options.extend(crate::worker_image::options(image, has_engine, is_lenient(&self.options), console)?);
+        }
+        // As in Foundations, the requirements are installed on top of an image.
+        let is_chosen = |option: &String| ["--packages", "--no-env", LENIENT].iter().any(|it| option.starts_with(it));
+        if self.options.iter().any(|option| option.starts_with("--image=")) && !self.options.iter().any(is_chosen) {
+            let list =
+                ["requirements.txt", "config/requirements.txt"].into_iter().find(|it| self.directory.join(it).exists());
+            self.options.extend(list.map(|list| format!("--packages={list}")));
         }
         Ok(self)
     }
@@ -239,7 +247,7 @@ impl Submission {
     /// Adds the values from `job.config.yaml` and the defaults.
     fn into_request(self, directory: &Path, stores: ObjectStores, console: Console) -> Result<JobRequest, AtlasError> {
         let directory = check_directory(directory)?;
-        let config = read_config(&directory, console)?;
+        let config = read_config(&directory, is_lenient(&self.options), console)?;
         let values = self.values.or(config.values.clone()).or(self.process_values);
         let is_stages = matches!(self.task, AtlasTask::Stages { .. });
         let of_options = self.options.iter().rev().find_map(|option| option.strip_prefix("--project="));
@@ -342,6 +350,10 @@ fn split_command(text: &str) -> Result<Vec<String>, AtlasError> {
     Ok(words.iter().map(|word| word.replace(HIDDEN_HASH, "#")).collect())
 }
 
+pub(crate) fn is_lenient(options: &[String]) -> bool {
+    options.iter().any(|option| option == LENIENT)
+}
+
 fn check_directory(given: &Path) -> Result<PathBuf, AtlasError> {
     let directory = absolute(given);
     if directory.is_dir() {
@@ -352,9 +364,12 @@ fn check_directory(given: &Path) -> Result<PathBuf, AtlasError> {
 }
 
 /// Reads `job.config.yaml` in the directory of a job, and prints the warnings about it.
-pub(crate) fn read_config(directory: &Path, console: Console) -> Result<JobConfig, ConfigError> {
+pub(crate) fn read_config(directory: &Path, is_lenient: bool, console: Console) -> Result<JobConfig, ConfigError> {
     let mut warnings = Vec::new();
     let config = job_config::read(directory, &mut warnings);
+    if let Some(refusal) = config.as_ref().ok().and_then(|config| config.refusal.clone()).filter(|_| !is_lenient) {
+        return Err(ConfigError(refusal));
+    }
     warnings.iter().for_each(|warning| console.warning(warning));
     config
 }
@@ -460,9 +475,6 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
         ("project", Some(request.project.clone())),
         ("gpus", (request.gpus > 0).then(|| request.gpus.to_string())),
         ("memory", (request.memory_bytes > 0).then(|| format!("{}B", request.memory_bytes))),
-        // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
-        // not stop a job.
-        ("environment", Some("lenient".to_owned())),
         ("archive", request.stores.archive.clone()),
         ("cache-store", request.stores.cache_store.clone()),
         ("params", request.params.as_ref().and_then(AtlasParams::for_log).cloned()),

@@ -9,7 +9,7 @@ use crate::args::{DeployArgs, ProjectSubmitArgs};
 use crate::config::ConfigDirs;
 use crate::console::Console;
 use crate::error::AtlasError;
-use crate::submission::{AtlasTask, CommandLine, Submission};
+use crate::submission::{AtlasTask, CommandLine, LENIENT, Submission};
 use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
 use cli::exit::Exit;
@@ -23,7 +23,10 @@ use local::home::Home;
 pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console: Console) -> Result<Exit, AtlasError> {
     let (config, directory, command) = submit_arguments(args)?;
     let task = AtlasTask::Command { config, entrypoint: args.entrypoint.clone().map(CommandLine::Text), command };
-    let submission = Submission::new(task, args.needs.values.clone());
+    // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must not
+    // stop a job.
+    let options = vec![LENIENT.to_owned()];
+    let submission = Submission { options, ..Submission::new(task, args.needs.values.clone()) };
     let job = submission.submit(&mut client, &directory, console).await?.id;
     match (args.stream_job_logs, args.needs.strict) {
         (true, strict) => stream(&mut client, &job, strict, console).await,

@@ -298,9 +298,11 @@ pub(crate) async fn add_requested(
     Ok(())
 }
 
-/// An image brings its own packages. Only lenient requirements are installed in addition, as in Foundations.
+/// An image brings its own packages. Requirements are installed in addition only if the job names them, or is lenient.
 pub fn set(spec: &mut GroupSpec, image: &Image) {
     proto::image::set(spec, image);
     spec.requirement.python.clear();
-    spec.environment.take_if(|wanted| wanted.rule != EnvironmentRule::Lenient || !wanted.path.ends_with(".txt"));
+    let is_named = matches!(SubmitRequest::of_spec(spec).packages(), api::submit::Packages::File(_));
+    let is_added = |wanted: &proto::model::job::EnvironmentSpec| is_named || wanted.rule == EnvironmentRule::Lenient;
+    spec.environment.take_if(|wanted| !is_added(wanted) || !wanted.path.ends_with(".txt"));
 }

@@ -16,5 +16,3 @@ Sweeps are stored for years. So all functions that a pickle names keep their nam
 # The node knows by this variable that a job runs a sent function.
 FORMAT_VARIABLE = "FOUNDATIONS_CALL_FORMAT"
 FORMAT_OPTION = f"--env={FORMAT_VARIABLE}=2"
-# Calls get their packages like any job. Only projects of Foundations are lenient.
-EXACT_OPTION = "--environment=exact"

@@ -12,7 +12,7 @@ import sys
 
 from .._atomic_file import open_private
 from .._errors import SubmissionError
-from .._functions import EXACT_OPTION, FORMAT_OPTION, receiving
+from .._functions import FORMAT_OPTION, receiving
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def prepare(
     from .mlflow_parent import parent_options
 
     data = serialize(value, kind)
-    options = [FORMAT_OPTION, *[EXACT_OPTION] * ("command" in task), *parent_options(options), *options]
+    options = [FORMAT_OPTION, *parent_options(options), *options]
     if len(data) <= _VARIABLE_BYTES_MAX:
         text = binascii.b2a_base64(data, newline=False).decode("ascii")
         return _request(task, [*options, "--env={}={}".format(_VARIABLE, text)], values)

@@ -27,8 +27,9 @@ const TEMPORARY: &str = "/tmp/job";
 /// The variables that a replica needs to pass requests on.
 const OF_PROXY: [&str; 4] = [CONFIG_VARIABLE, "TMPDIR", "FNODE_TRACK", "FNODE_PROJECT"];
 /// Installs the requirements in `$0`, as the workers of Foundations did, and runs the command in any case.
-const INSTALL: &str = r#"python -m pip install --quiet -r "$0" ||
-echo "fnode: $0 could not be installed; the job goes on with the packages of its image" >&2; exec "$@""#;
+const INSTALL: &str = r#"python -m pip install --quiet -r "$0" && exec "$@""#;
+const INSTALL_LENIENTLY: &str = r#"python -m pip install --quiet -r "$0" ||
+echo "fnode: $0 could not be installed; a lenient job has the packages of its image then" >&2; exec "$@""#;
 
 /// The ports outside and inside of a container that has a network of its own.
 type Ports = Option<(u16, u16)>;
@@ -60,7 +61,10 @@ pub(in crate::jobs) async fn wrap(
     let has_no_files = if proxy.is_some() { spec.bundle.is_none() } else { local.has_directory && !has_files(spec) };
     let keeps_directory = start.command.is_empty() || has_no_files;
     if let Some(environment) = spec.environment.as_ref().filter(|_| !keeps_directory) {
-        start.command.splice(..0, ["sh", "-c", INSTALL, &environment.path].map(str::to_owned));
+        let is_exact = environment.rule == proto::model::job::EnvironmentRule::Exact;
+        let above = "../".repeat(spec.options.chdir.as_ref().map_or(0, |chdir| chdir.split('/').count()));
+        let install = ["sh", "-c", if is_exact { INSTALL } else { INSTALL_LENIENTLY }, &(above + &environment.path)];
+        start.command.splice(..0, install.map(str::to_owned));
     }
     let plan = ContainerPlan {
         engine,

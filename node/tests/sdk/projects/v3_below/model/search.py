@@ -10,6 +10,7 @@ if __name__ == "__main__":
             command="model/main.py",
             params={"rate": rate, "sizes": [(3, 3), (5, 5)]},
             stream_job_logs=False,
+            environment="lenient",
         )
         job.wait_for_deployment_to_complete(log_output=False)
         print(rate, job.job_name())
