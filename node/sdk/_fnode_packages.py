@@ -2,6 +2,7 @@
 
 A package that was installed from the project with ``pip install -e`` comes from the job's copy of the project.
 ``pip install`` writes into a virtual environment in the job's temporary directory, which lies on top of the shared one.
+A process ends if it imports a package of the node that has another version than in the shell of the job's user.
 """
 
 import os
@@ -165,5 +166,31 @@ class _LateFinder:
         return sys.modules["_frozen_importlib_external"].PathFinder.find_spec(name)
 
 
+class _VersionFinder:
+    """Each line of `conflicts` has a module, its package, the versions of the node and of the shell, and its directory."""
+
+    def __init__(self, conflicts: str) -> None:
+        self._conflicts = {line.split(" ")[0]: line.split(" ", 4)[1:] for line in conflicts.splitlines()}
+
+    def find_spec(self, name: str, path: "Any" = None, target: "Any" = None) -> None:
+        # The programs of the distribution belong to their machine, like those that are compiled.
+        if name not in self._conflicts or getattr(sys, "argv", [""])[0].startswith(
+            ("/usr/bin/", "/usr/sbin/", "/snap/")
+        ):
+            return
+        package, of_node, by_hand, site = self._conflicts[name]
+        spec = sys.modules["_frozen_importlib_external"].PathFinder.find_spec(name)
+        places = [spec.origin or "", *(spec.submodule_search_locations or ())] if spec else []
+        if any(place.startswith(site + "/") for place in places):
+            cause = f"this node has {package} {of_node}, but the Python of your shell has {by_hand}"
+            remedy = "list the packages in requirements.txt, or give --active-env for yours or --no-env for the node's"
+            sys.stdout.flush()
+            print(f"fnode: {cause}; {remedy}", file=sys.stderr, flush=True)
+            # The program could catch an exception, and go on without the package.
+            os._exit(1)
+
+
+if "_FNODE_OTHER_VERSIONS" in os.environ:
+    sys.meta_path.insert(0, _VersionFinder(os.environ["_FNODE_OTHER_VERSIONS"]))
 sys.meta_path[:] = [_PipFinder(), *sys.meta_path, _LateFinder()]
 activate(os.environ.get(VARIABLE))

@@ -48,6 +48,7 @@ def request(name: str, path: str, body: Optional[Dict[str, Any]] = None) -> Any:
     try:
         process = subprocess.Popen(
             [program, "sdk-request", name, path],
+            env=_variables(),
             stdin=subprocess.DEVNULL if body is None else subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -85,10 +86,12 @@ def run(*arguments: str, variables: Optional[Dict[str, str]] = None) -> Any:
     :raises CommandError: the command failed.
     """
     if _home.uses_lab():
-        raise CommandError("fnode {} needs a node on this machine; do this in a job, or in the lab".format(arguments[0]))
+        raise CommandError(
+            "fnode {} needs a node on this machine; do this in a job, or in the lab".format(arguments[0])
+        )
     sys.audit("foundations.request")
     command = [find_program(), "--json", *arguments]
-    env = dict(os.environ, **variables) if variables else None
+    env = dict(_variables(), **variables or {})
     try:
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, env=env, capture_output=True, encoding="utf-8", errors="replace"
@@ -113,6 +116,11 @@ def options(**values: Any) -> List[str]:
             if value is not None and value is not False:
                 words.append("--" + name.replace("_", "-") + ("" if value is True else "={}".format(value)))
     return words
+
+
+def _variables() -> Dict[str, str]:
+    """The variables of the program. Work that lists no packages gets this Python, which may not be on the ``PATH``."""
+    return dict(os.environ, FNODE_CALLER_PYTHON=sys.executable)
 
 
 def _send(process: subprocess.Popen[str], text: str) -> None:

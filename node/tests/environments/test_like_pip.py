@@ -110,6 +110,7 @@ class LikePip(ProjectCase):
         self.start("a", "uv")
         self.assertRegex(self.fnode("doctor"), "conda .*(no micromamba|not on the PATH of the running node)")
         self.write({"pyproject.toml": DEMO + 'dependencies = ["tinya"]\n[tool.pixi.dependencies]\nffmpeg = "*"\n'})
-        self.assertIn("warning: the packages of [tool.pixi] are not installed", self.value("tinya"))
+        self.lab.environment["PATH"] = "/usr/bin:/bin"
+        self.assertIn("cannot install the packages of pyproject.toml", self.value("tinya"))
         self.write({"pixi.lock": ""})
-        self.assertIn("ignored: pixi.lock", self.value("tinya"))
+        self.assertIn("cannot install the packages of pixi.lock", self.value("tinya"))

@@ -93,12 +93,13 @@ class Mixed(ProjectCase):
         self.assertFalse(self.job(job).get("warning"))
         self.assertIn("got 2.0", self.value("tinya"))
 
-    def test_a_job_that_must_change_its_python_says_so(self):
+    def test_a_job_waits_instead_of_changing_its_python(self):
         self.start_unequal()
         job = self.start_on_a()
         self.lab.run("a", "shutdown", "--jobs")
-        self.assertRegex(self.log(job), f"warning: .*first attempt: python was {OWN} and is {self.other}")
-        self.assertIn(f"python was {OWN}", self.job(job)["warning"])
+        until(lambda: f"python was {OWN} and is {self.other}" in self.fnode("job", "explain", job))
+        self.lab.restart("a")
+        self.assertEqual(self.log(job).count(f"got 1.0 from main with {OWN}"), 2)
 
     def test_a_moved_job_that_cannot_be_built_waits_for_its_node(self):
         self.start_unequal()
@@ -167,24 +168,24 @@ class Mixed(ProjectCase):
         ]
         self.assertIn("got 1.0", self.log(f"{again}/2"))
 
-    def test_ranks_run_although_only_one_node_has_the_python_of_the_first(self):
+    def test_ranks_fail_if_only_one_node_has_the_python_of_the_first(self):
         self.start_unequal()
         job = self.submit("--nodes", "2", "--", "python", "-c", SHOW)
-        self.lab.run("b", "job", "wait", job)
-        self.assertIn("another rank: python was", self.job(job)["warning"])
+        until(lambda: self.job(job)["state"] == "failed")
+        self.assertIn("had first: python was", self.fnode("job", "show", job))
 
     @pytest.mark.gate
-    def test_a_job_waits_for_the_python_of_its_project_only_if_a_node_has_it(self):
+    def test_a_job_waits_for_the_python_of_its_project_and_fails_if_no_node_has_it(self):
         self.start_unequal()
         self.write({".python-version": OWN + "\n"})
         busy = self.occupy("a")
         job = self.submit("--", "python", "-c", SHOW)
         until(lambda: f"has no Python {OWN}" in self.fnode("job", "explain", job))
-        self.assertIn(f"with {self.other}", self.log(self.submit("--node", "b", "--", "python", "-c", SHOW)))
+        self.assertIn(f"requires Python =={OWN}.*", self.python(SHOW, "--node", "b"))
         self.fnode("stop", busy)
         self.assertIn(f"with {OWN}", self.log(job))
         self.write({".python-version": "3.99\n"})
-        self.assertRegex(self.python(SHOW), "(?s)names Python 3.99.*got 1.0")
+        self.assertIn("requires Python ==3.99.*", self.python(SHOW))
 
     def test_a_node_that_cannot_build_passes_the_job_on_but_a_wrong_requirement_fails(self):
         self.start_unequal()

@@ -33,12 +33,11 @@ class Submission(ProjectCase):
 
     def test_files_without_packages_define_no_environment_and_ignored_ones_are_named(self):
         self.start("a")
-        self.write(
-            {"pyproject.toml": "[tool.ruff]\n", "requirements.txt": "# none\r\n".encode("utf-16"), "Pipfile": ""}
-        )
+        self.write({"pyproject.toml": "[tool.ruff]\n", "requirements.txt": "# none\r\n".encode("utf-16")})
+        self.write({"requirements-dev.txt": "tinya\n"})
         output = self.python("print('got', 1)")
         self.assertIn("got 1", output)
-        self.assertIn("no packages are installed; ignored: Pipfile (", output)
+        self.assertIn("the job gets your active Python; ignored: requirements-dev.txt (", output)
         self.assertIn("has no file other.txt", self.python("", "--packages", "other.txt"))
         self.write({"requirements.txt": "tinya @ file:///no/conda-bld/tinya_17/work\n"})
         self.assertRegex(self.python(""), "could not be built: .*in a conda environment.*--active-env")

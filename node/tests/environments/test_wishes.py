@@ -113,7 +113,7 @@ class Wishes(ProjectCase):
             self.assertIn("got 1.0", self.lab.run("a", "exec", job, "--", *shell, input=run + "\n"), shell)
 
     @pytest.mark.gate
-    def test_a_rerun_gets_the_first_versions_or_names_the_others(self):
+    def test_a_rerun_gets_the_first_versions_or_does_not_start(self):
         self.start("a", "uv")
         self.write({"requirements.txt": "tinya\n"})
         self.assertIn("got 1.0", self.value("tinya", "--name", "paper"))
@@ -132,4 +132,8 @@ class Wishes(ProjectCase):
         self.assertIn("got 2.0", self.value("tinya"))
         shutil.rmtree(self.index / "main/tinya")
         self.add_wheel("main", "tinya", "2.0")
-        self.assertRegex(rerun(), "warning: .*tinya was 1.0 and is 2.0\ngot 2.0")
+        output = rerun()
+        self.assertIn("cannot install the versions of the first run: tinya was 1.0 and is 2.0", output)
+        self.assertNotIn("got 2.0", output)
+        fresh = self.fnode("job", "rerun", first, "--follow", "--fresh", ".")
+        self.assertRegex(fresh, "warning: .*tinya was 1.0 and is 2.0\ngot 2.0")

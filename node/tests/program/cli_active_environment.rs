@@ -9,7 +9,7 @@ fn a_missing_module_is_explained() {
     let node = Node::started("alpha");
     let id = node.submit(&[], &["python3", "-c", "import not_installed"]);
     for result in [node.ended(&id), node.run(&["logs", &id])] {
-        let hint = "on node alpha, which has no module not_installed; submit it with --active-env";
+        let hint = "on node alpha, which has no module not_installed; install it in your active environment";
         assert!(result.err.contains("the job used Python ") && result.err.contains(hint), "{}", result.err);
     }
 }
@@ -20,15 +20,14 @@ fn the_packages_of_the_active_environment_replace_those_of_the_directory() {
     node.ok(&["pause"]);
     let venv = Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(node.file("venv")).status();
     assert!(venv.unwrap().success());
-    write(&node.file("site/Lab_Tools-1.2.dist-info/METADATA"), "Name: Lab_Tools\nVersion: 1.2\n");
-    write(&node.file("site/mine-0.1.dist-info/METADATA"), "Name: mine\nVersion: 0.1\n");
-    write(&node.file("site/mine-0.1.dist-info/direct_url.json"), r#"{"url": "file:///src/mine"}"#);
+    let library = std::fs::read_dir(node.file("venv/lib")).unwrap().next().unwrap().unwrap().path();
+    write(&library.join("site-packages/Lab_Tools-1.2.dist-info/METADATA"), "Name: Lab_Tools\nVersion: 1.2\n");
     write(&node.file("project/requirements.txt"), "other\n");
 
     let mut submit = node.command(&["submit", "--active-env", "--name", "train", "project", "--", "true"]);
-    submit.env("PATH", node.file("venv/bin")).env("PYTHONPATH", node.file("site"));
+    submit.env("PATH", node.file("venv/bin"));
     let result = Output::of(&submit.output().unwrap());
-    assert!(result.code == Some(0) && result.err.contains("installed from local files: mine;"), "{}", result.err);
+    assert_eq!(result.code, Some(0), "{}", result.err);
 
     let job = node.json(&["job", "show", "train"]);
     assert!(job["python"].as_str().unwrap().starts_with("3."), "{job}");

@@ -29,7 +29,7 @@ class Packages(desk_case.DeskCase):
         self.assertEqual(self.sh("first").stdout, "first 1\n")
 
     def test_the_packages_are_those_of_the_directory_in_which_the_job_starts(self):
-        self.write({"requirements.txt": self.wheel("near", 1), "app/requirements.txt": self.wheel("near", 2)})
+        self.write({"requirements.txt": self.wheel("near", 1), "app/requirements.txt": "." + self.wheel("near", 2)})
         self.assertEqual(self.sh("near", "..", cwd="app").stdout, "near 2\n")
 
     def test_a_failed_build_names_the_way_without_one(self):

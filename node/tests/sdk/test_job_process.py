@@ -189,7 +189,7 @@ class JobProcess(cases.Nodes):
 
     def run_as(self, user, *arguments):
         """Returns the record and the log of the job."""
-        job = json.loads(self.outcome("--json", "submit", *arguments, FNODE_USER=user).stdout)["id"]
+        job = json.loads(self.outcome("--json", "submit", "--no-env", *arguments, FNODE_USER=user).stdout)["id"]
         return self.ended(job), self.fnode("logs", job).strip()
 
     def test_the_recorded_python_is_that_of_the_command_or_none(self):

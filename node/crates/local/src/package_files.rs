@@ -57,23 +57,20 @@ impl PackageFiles {
         job: &SubmitRequest,
         read: ReadFile<'_>,
     ) -> Result<(Option<EnvironmentSpec>, Option<String>), ErrorBody> {
-        let (packages, nearest) = (job.packages(), self.nearest(job, read));
+        let packages = job.packages();
+        let (dir, own) = self.start(job, read);
+        let is_below = dir != Path::new("");
+        let nearest =
+            own.sort(job.rule(), &|path| read(&dir.join(path))).0.map(|it| dir.join(it).display().to_string());
         let (path, note) = match &packages {
             Packages::None => (None, None),
             Packages::Active => (Some(ACTIVE_PACKAGES), None),
             Packages::File(path) => (Some(path.trim_start_matches("./")), None),
-            Packages::Automatic if let Some(path) = &nearest => {
+            Packages::Automatic if is_below && nearest.is_none() => (None, None),
+            Packages::Automatic if is_below && let Some(path) = &nearest => {
                 let above =
                     self.sort(job.rule(), read).0.map(|top| format!("; ignored: {top} (choose with --packages)"));
-                let text = String::from_utf8_lossy(&read(Path::new(path)).unwrap_or_default()).into_owned();
-                let has_paths =
-                    path.ends_with(".txt") && text.lines().any(|line| line.trim_start_matches("-e ").starts_with('.'));
-                let base = if has_paths {
-                    "; warning: the paths in it count from the top of the submitted directory"
-                } else {
-                    ""
-                };
-                (Some(path.as_str()), Some(format!("the packages come from {path}{}{base}", above.unwrap_or_default())))
+                (Some(path.as_str()), Some(format!("the packages come from {path}{}", above.unwrap_or_default())))
             }
             Packages::Automatic => self.choose(job.rule(), read),
         };
@@ -81,8 +78,6 @@ impl PackageFiles {
             exec::environment::check_extra(path.map(Path::new), extra, &read)
                 .map_err(|(why, hint)| ErrorBody::bad_input(why, hint))?;
         }
-        let note =
-            if matches!(packages, Packages::None | Packages::Active) { note } else { with_pixi(note, path, read) };
         let Some(path) = path else { return Ok((None, note)) };
         let (path, content) = self.files.iter().find(|file| file.0 == path).cloned().ok_or_else(|| match packages {
             Packages::Active => ErrorBody::bad_input("--active-env needs new files", "give the directory as well"),
@@ -94,27 +89,55 @@ impl PackageFiles {
         Ok((Some(EnvironmentSpec { path, content, python: job.python.clone(), rule: job.rule().into() }), note))
     }
 
-    /// The file of the subdirectory in which the job starts, or of the next one above it.
-    fn nearest(&self, job: &SubmitRequest, read: ReadFile<'_>) -> Option<String> {
-        Path::new(job.chdir.as_ref()?).ancestors().filter(|dir| dir.file_name().is_some()).find_map(|dir| {
+    /// The file with the packages of a job that lists none in a form which nodes read.
+    #[must_use]
+    pub fn unread(&self, job: &SubmitRequest, read: ReadFile<'_>) -> Option<String> {
+        if job.packages() != Packages::Automatic || job.image.is_some() || job.rule() != EnvironmentRuleOption::Exact {
+            return None;
+        }
+        let (dir, own) = self.start(job, read);
+        let read = |path: &Path| read(&dir.join(path));
+        let foreign = own.foreign(&read).filter(|_| own.sort(job.rule(), &read).0.is_none())?;
+        Some(dir.join(foreign).display().to_string())
+    }
+
+    /// The nearest directory from that in which the job starts upwards that declares packages, and the files in it.
+    fn start<'a>(&self, job: &'a SubmitRequest, read: ReadFile<'_>) -> (&'a Path, Self) {
+        for dir in
+            Path::new(job.chdir.as_deref().unwrap_or_default()).ancestors().filter(|dir| dir.file_name().is_some())
+        {
             let inside =
                 |(path, id): &(String, _)| Some((Path::new(path).strip_prefix(dir).ok()?.to_str()?.to_owned(), *id));
             let own = Self { files: self.files.iter().filter_map(inside).collect() };
-            Some(dir.join(own.sort(job.rule(), &|path| read(&dir.join(path))).0?).display().to_string())
-        })
+            let read = |path: &Path| read(&dir.join(path));
+            if own.sort(job.rule(), &read).0.is_some() || own.foreign(&read).is_some() {
+                return (dir, own);
+            }
+        }
+        (Path::new(""), self.clone())
+    }
+
+    /// The file of a tool that nodes do not run.
+    fn foreign(&self, read: ReadFile<'_>) -> Option<&'static str> {
+        let has = |name: &&str| self.files.iter().any(|file| file.0 == *name);
+        let has_pixi = |name: &&str| {
+            let text = String::from_utf8_lossy(&read(Path::new(name)).unwrap_or_default()).into_owned();
+            text.lines().any(|line| line.trim_start().starts_with("[tool.pixi") && line.contains("dependencies"))
+        };
+        FOREIGN_FILES.into_iter().find(has).or_else(|| Some("pyproject.toml").filter(has).filter(has_pixi))
     }
 
     /// The file to use, and a note that says which one it is and which ones are ignored.
     fn choose(&self, rule: EnvironmentRuleOption, read: ReadFile<'_>) -> (Option<&str>, Option<String>) {
-        let (used, ignored) = self.sort(rule, read);
+        let (used, mut ignored) = self.sort(rule, read);
+        // The active environment has the packages of these.
+        ignored.retain(|path| used.is_some() || self.foreign(read).is_none() || !is_of_project(path));
         let list = ignored.join(", ");
         let note = match used {
             Some(used) if ignored.is_empty() => Some(format!("the packages come from {used}")),
             Some(used) => Some(format!("the packages come from {used}; ignored: {list} (choose with --packages)")),
             None if ignored.is_empty() => None,
-            None => Some(format!(
-                "no packages are installed; ignored: {list} (name a file with --packages, or use --active-env)"
-            )),
+            None => Some(format!("the job gets your active Python; ignored: {list} (name a file with --packages)")),
         };
         (used, note)
     }
@@ -132,6 +155,11 @@ impl PackageFiles {
         let is_conda = |path: &str| is_conda_file(Path::new(path));
         let mut usable = known.clone();
         usable.retain(|path| is_exact || !is_conda(path));
+        // The other tool has a lock or further packages for this project.
+        let has_own_lock = known.iter().any(|path| path.ends_with(".lock"));
+        if is_exact && !has_own_lock && self.foreign(read).is_some() {
+            usable.retain(|path| !PROJECT_FILES.contains(path));
+        }
         // A file may install another one, with `-r requirements.txt` or `-e .`.
         let includes = |path: &str, other: &str| {
             let text = String::from_utf8_lossy(&read(Path::new(path)).unwrap_or_default()).into_owned();
@@ -162,19 +190,8 @@ impl PackageFiles {
     }
 }
 
-/// Adds a warning to the `note` if the `pyproject.toml` has packages of Pixi, which no tool of a node reads. `used` is
-/// the file from which the packages come. Any other kind of file is meant to replace that list.
-fn with_pixi(note: Option<String>, used: Option<&str>, read: ReadFile<'_>) -> Option<String> {
-    let used = Path::new(used.unwrap_or("pyproject.toml"));
-    let text = String::from_utf8_lossy(&read(&used.with_file_name("pyproject.toml")).unwrap_or_default()).into_owned();
-    let has_packages =
-        text.lines().any(|line| line.trim_start().starts_with("[tool.pixi") && line.contains("dependencies"));
-    if !has_packages || !PROJECT_FILES.iter().any(|name| used.ends_with(name)) {
-        return note;
-    }
-    let warning = "warning: the packages of [tool.pixi] are not installed; write them to a file with \
-                   `pixi workspace export conda-environment environment.yml`, and add --packages environment.yml";
-    Some(note.map_or_else(|| warning.to_owned(), |note| format!("{note}; {warning}")))
+fn is_of_project(path: &str) -> bool {
+    FOREIGN_FILES.contains(&path) || PROJECT_FILES.contains(&path)
 }
 
 #[cfg(test)]
@@ -203,6 +220,7 @@ mod tests {
         );
         let outer = ("environment.yml", "dependencies:\n  - pip:\n    - -r requirements.txt");
         assert_eq!(exact(&[("requirements.txt", "a"), outer]), "environment.yml | ");
+        assert_eq!(exact(&[project, ("pdm.lock", "")]), " | pyproject.toml pdm.lock");
         assert_eq!(exact(&[("Requirements.txt", "a")]), "Requirements.txt | ");
     }
 

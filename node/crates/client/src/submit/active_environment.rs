@@ -1,66 +1,12 @@
-//! The Python environment of the user's shell. `fnode submit --active-env` sends the list of its packages with the job,
-//! and commands recommend this option when a job has failed because a package is missing.
+//! Says what to do when a job has failed because a package is missing.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use api::job::{JobDetails, JobStatus};
 use api::submit::ACTIVE_PACKAGES;
-use serde::Deserialize;
 
-use crate::error::CliError;
 use crate::report;
 use crate::{Client, segment};
-
-#[derive(Debug, Deserialize)]
-pub(crate) struct ActiveEnvironment {
-    /// Version of Python, such as `3.11`.
-    pub python: String,
-    /// The requirement of each package. `None` if the package was installed from a local file or directory.
-    packages: BTreeMap<String, Option<String>>,
-}
-
-impl ActiveEnvironment {
-    /// Asks `python3` for its packages. Warns about those that other machines cannot install.
-    pub(crate) fn read(dir: &Path) -> Result<Self, CliError> {
-        let output = Command::new("python3").args(["-c", include_str!("active_environment.py")]).arg(dir).output();
-        let environment: Self = output
-            .map_err(|error| error.to_string())
-            .and_then(|output| {
-                let stderr = String::from_utf8_lossy(&output.stderr);
-                let last_line = stderr.lines().last().map(str::to_owned);
-                serde_json::from_slice(&output.stdout).map_err(|error| last_line.unwrap_or(error.to_string()))
-            })
-            .map_err(|why| {
-                let what = format!("python3 cannot list its packages ({why})");
-                CliError::usage(what, "activate an environment with Python 3.8 or newer")
-            })?;
-        let local = environment.packages.iter().filter(|(_, requirement)| requirement.is_none());
-        let local = local.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
-        if !local.is_empty() {
-            report::note(&format!(
-                "warning: the job does not get packages that were installed from local files: {local}; \
-                 put their code into the submitted directory"
-            ));
-        }
-        let builds = environment.packages.values().flatten().filter(|line| line.contains('+') && line.contains("=="));
-        let builds = builds.map(String::as_str).collect::<Vec<_>>().join(", ");
-        if !builds.is_empty() {
-            report::note(&format!(
-                "warning: the public index has no builds such as {builds}; unless the nodes know their index, \
-                 name it with --extra-index-url in a requirements.txt"
-            ));
-        }
-        Ok(environment)
-    }
-
-    /// The text of a requirements file with the same packages.
-    pub(crate) fn requirements(&self) -> String {
-        let lines = self.packages.values().flatten().map(String::as_str).collect::<Vec<_>>().join("\n");
-        format!("# Packages of the environment from which the job was submitted.\n{lines}\n")
-    }
-}
 
 /// If the job has failed without a path of the user or a module of Python, prints what to do.
 pub async fn explain_missing(client: &mut Client, job: &JobDetails) {
@@ -90,8 +36,8 @@ pub async fn explain_missing(client: &mut Client, job: &JobDetails) {
     let (python, node) = (python.trim_end(), &attempt.node.name);
     report::note(&match job.environment.as_ref().map(|environment| environment.path.as_str()) {
         None => format!(
-            "the job used {python} on node {node}, which has no module {module}; submit it with --active-env \
-             to use the packages of your active environment, or list them in requirements.txt"
+            "the job used {python} on node {node}, which has no module {module}; install it in your active \
+             environment, or list it in requirements.txt"
         ),
         Some(ACTIVE_PACKAGES) => format!(
             "the job used {python} with the packages of your environment, which have no module {module}; \

@@ -221,17 +221,23 @@ impl Build {
     }
 
     pub(super) fn command(&self, program: &Path) -> Command {
+        self.command_in(Path::new(""), program)
+    }
+
+    /// `start` is a directory of the project.
+    pub(super) fn command_in(&self, start: &Path, program: &Path) -> Command {
         let place = self.store.place(&self.key);
+        let directory = PathBuf::from_iter(place.join(PROJECT).join(start).components());
         let order = InstallOrder {
             home: self.store.dir.parent().unwrap_or(&self.store.dir).to_owned(),
             key: self.key.clone(),
-            directory: place.join(PROJECT),
+            directory: directory.clone(),
             account: self.account.clone(),
         };
         let order = serde_json::to_string(&order).expect("paths of the data directory are UTF-8");
         let mut command = Command::new(&self.settings.fnode);
         command.arg(INSTALL_COMMAND).arg(order).arg(program);
-        command.current_dir(place.join(PROJECT)).env_clear().envs(self.settings.variables.iter().cloned());
+        command.current_dir(directory).env_clear().envs(self.settings.variables.iter().cloned());
         command.envs(self.settings.shared_indexes(self.account.is_some()));
         command.env("TMPDIR", place.join("tmp"));
         if self.account.is_some() {

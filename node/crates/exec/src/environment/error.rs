@@ -73,6 +73,12 @@ pub enum EnvironmentError {
          submit the job with --active-env, or with an environment.yml"
     )]
     FrozenInConda { file: String, line: String },
+    /// The active environment has something that no installer can provide.
+    #[error(
+        "this node does not see your environment as it was submitted, and no index has {what}; put that code into the \
+         submitted directory, or run the job on a node that sees the environment"
+    )]
+    NotOnIndex { what: String },
     /// No Python of this node meets the constraint of the project.
     #[error("the project requires Python {allowed}, but this node has {have}; install such a version on a node")]
     OtherPython { allowed: String, have: String },

@@ -15,6 +15,9 @@ use super::travel::say;
 
 const PIP_INSTALL: [&str; 7] =
     ["-m", "pip", "install", "--disable-pip-version-check", "--no-input", "--progress-bar", "off"];
+/// Many projects of Poetry are no package, although they do not say so. `poetry install` then fails by hand too, with one
+/// of these texts, and `poetry run` works.
+const NO_PACKAGE: [&str; 4] = ["No file/folder found", "does not contain any element", "Readme path", "README"];
 const UV_SYNC: &str = "uv sync";
 /// The variables with which a build backend takes its version, and the text by which its projects are recognized.
 const VERSION_VARIABLES: [(&str, &str); 2] = [("PDM_BUILD_SCM_VERSION", "pdm"), ("PBR_VERSION", "pbr")];
@@ -80,16 +83,22 @@ impl Build {
         Path::new(".").join(self.recipe.file.parent().unwrap_or(Path::new("")))
     }
 
-    /// The path is relative, because uv splits this option at spaces.
-    fn pins(&self) -> Option<String> {
-        (!self.recipe.wishes.pins.is_empty()).then(|| format!("--constraint=../{PINS}"))
+    /// The arguments with which pip and uv read the requirements.
+    fn add_requirements(&self, install: &mut Command) {
+        let recipe = &self.recipe;
+        install.arg("-r").arg(recipe.file.strip_prefix(&recipe.base).unwrap_or(&recipe.file));
+        // The path is relative, because uv splits this option at spaces.
+        let up = "../".repeat(1 + recipe.base.components().count());
+        install.args((!recipe.wishes.pins.is_empty()).then(|| format!("--constraint={up}{PINS}")));
+        install.args(recipe.is_frozen.then_some("--no-deps"));
     }
 
     /// A command that may build packages of the project.
     fn installer(&self, program: &Path) -> Command {
         // The job's variables must not reach the process that drops the rights of the node.
         let variables = &self.recipe.wishes.variables;
-        let mut command = self.command(if variables.is_empty() { program } else { Path::new("/usr/bin/env") });
+        let first = if variables.is_empty() { program } else { Path::new("/usr/bin/env") };
+        let mut command = self.command_in(&self.recipe.base, first);
         if !variables.is_empty() {
             command.arg("--").args(variables.iter().map(|(name, value)| self.assignment(name, value))).arg(program);
         }
@@ -112,7 +121,7 @@ impl Build {
             self.step("installing pip", add_pip).await?;
         }
         let mut install = self.installer(&python);
-        install.args(PIP_INSTALL).arg("-r").arg(&self.recipe.file).args(self.pins());
+        self.add_requirements(install.args(PIP_INSTALL));
         self.step("pip install", install).await
     }
 
@@ -164,11 +173,7 @@ impl Build {
         }
         if matches!(recipe.install, Install::Requirements | Install::PyLock) {
             install.args(["pip", "install", "--compile-bytecode", "--python"]).arg(self.python_of_venv());
-            install
-                .args(self.pins())
-                .arg("-r")
-                .arg(&recipe.file)
-                .args(self.settings.has_no_index().then_some("--no-index"));
+            self.add_requirements(install.args(self.settings.has_no_index().then_some("--no-index")));
             let is_set = |name| install.as_std().get_envs().any(|(other, _)| other == name);
             let has_extra_of_pip =
                 self.settings.shared_indexes(is_for_others).iter().any(|one| one.0.contains("EXTRA"));
@@ -202,11 +207,10 @@ impl Build {
         let mut packages = install("--no-root");
         packages.args(self.recipe.wishes.extras.iter().map(|extra| format!("--extras={extra}")));
         self.step("poetry install", packages).await?;
-        // Many projects of Poetry are no package, although they do not say so. `poetry run` works in them.
-        if self.step("poetry install --only-root", install("--only-root")).await.is_err() {
-            self.say("the job goes on without the project's own package");
+        match self.step("poetry install --only-root", install("--only-root")).await {
+            Err(EnvironmentError::Build { tail, .. }) if NO_PACKAGE.iter().any(|sign| tail.contains(sign)) => Ok(()),
+            installed => installed,
         }
-        Ok(())
     }
 
     /// The path of uv or Poetry. A node that lacks it installs it for this build, so that all nodes build the same.

@@ -22,6 +22,8 @@ mod conda;
 mod copy;
 mod error;
 mod follow;
+pub mod frozen;
+pub mod installation;
 pub mod installed_files;
 mod installers;
 mod intact;
@@ -230,10 +232,6 @@ impl Environments {
     ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
         let (inner, wanted) = (Arc::clone(&self.inner), wanted.clone());
         let Some(build) = blocking(move || inner.plan(&wanted, sharing)).await?? else { return Ok(None) };
-        let pinned = &build.recipe.python.pinned;
-        if !build.python.starts_with(pinned) && build.recipe.install != Install::Conda {
-            say(log, &format!(".python-version names Python {pinned}, but the job gets {}", build.python));
-        }
         let (inner, key) = (Arc::clone(&self.inner), build.key.clone());
         if let Some(ready) = blocking(move || inner.ready(&key)).await? {
             return Ok(Some(ready));
@@ -383,6 +381,10 @@ impl EnvironmentsInner {
         };
         let python = full_version(&interpreter.path, self.search.cache.as_deref())
             .ok_or_else(|| EnvironmentError::BrokenPython { path: interpreter.path.display().to_string() })?;
+        let pinned = wanted.pinned_python();
+        if !pinned.is_empty() && !is_conda && proto::cluster::environments::minor_version(&python) != pinned {
+            return Err(EnvironmentError::OtherPython { allowed: format!("=={pinned}.*"), have: python });
+        }
         let mut hasher = blake3::Hasher::new();
         recipe::frame(&mut hasher, b"fnode environment 1");
         if is_conda {

@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use proto::model::blob::path_text;
 use proto::reuse::observation::{Aspect, Observation};
 
+use super::frozen::{self, FROZEN_FILE};
 use super::project::{self, Method, Project, PythonWish, ReadFile, at, is_conda_file, is_project_file};
 use super::requirements::{
     RequirementLine, classify, entries_of_list, is_frozen_in_conda, is_only_for_pip, is_own_package, logical_lines,
@@ -58,6 +59,10 @@ pub(super) struct Recipe {
     pub(super) tree: Option<Tree>,
     /// The same as in [`EnvironmentRequest`].
     pub(super) is_project: bool,
+    /// Whether the files name every package, so that the installer must add none.
+    pub(super) is_frozen: bool,
+    /// The directory of the project from which the paths in the requirements count.
+    pub(super) base: PathBuf,
     /// Whether pip would ignore a part of the files.
     pub(super) needs_uv: bool,
     /// The first line that uv would refuse or ignore.
@@ -87,7 +92,9 @@ impl Recipe {
         }
         // The other tools take no constraints. They have lock files instead.
         let pins = if recipe.install == Install::Requirements { wanted.wishes.pins.clone() } else { Vec::new() };
-        Ok(Some(Self { wishes: BuildWishes { pins, ..wanted.wishes.clone() }, ..recipe }))
+        // The recipe has the list and the directory in its own fields.
+        let BuildWishes { extras, variables, .. } = wanted.wishes.clone();
+        Ok(Some(Self { wishes: BuildWishes { extras, variables, pins, ..BuildWishes::default() }, ..recipe }))
     }
 
     fn of_files(wanted: &EnvironmentRequest) -> Result<Option<Self>, EnvironmentError> {
@@ -97,6 +104,7 @@ impl Recipe {
         })?;
         let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match wanted.kind {
+            _ if wanted.file_name == FROZEN_FILE => from_frozen(wanted, file),
             _ if wanted.is_project && is_project_file(&file) => from_project(wanted, &file),
             _ if wanted.is_project && is_conda_file(&file) => from_requirements(wanted, Install::Conda, file),
             RecipeKind::PyProject => {
@@ -129,6 +137,9 @@ impl Recipe {
         match &self.tree {
             Some(tree) => frame(hasher, tree.digest.as_bytes()),
             None => frame(hasher, b""),
+        }
+        if self.tree.is_some() && self.base != Path::new("") {
+            frame(hasher, self.base.as_os_str().as_encoded_bytes());
         }
         if self.has_extra_index() {
             frame(hasher, b"all indexes");
@@ -221,6 +232,23 @@ impl EnvironmentRequest {
         text.map(|text| pinned_python(&text)).filter(is_allowed).unwrap_or_default()
     }
 
+    /// Whether `versions` are one way to install a requirements file: they have some of its packages, and contradict
+    /// none of its lines. Blocks.
+    #[must_use]
+    pub fn allows(&self, versions: &BTreeMap<String, String>) -> bool {
+        let Ok(Some(recipe)) = Recipe::read(self) else { return false };
+        let lines = recipe.normal.values().flat_map(|bytes| std::str::from_utf8(bytes).unwrap_or_default().lines());
+        let read = |path: &Path| read_project_file(self, path).ok();
+        let file = Path::new(&self.file_name);
+        let project = Project::read(file, &read).ok().filter(|_| is_project_file(file));
+        let lines = lines.chain(project.iter().flat_map(Project::dependencies));
+        let met = Vec::from_iter(lines.filter_map(name_and_constraint).filter_map(|(name, constraint)| {
+            let version = versions.get(&normal_name(name))?;
+            Some(allows_version(constraint, version))
+        }));
+        recipe.install == Install::Requirements && !recipe.is_frozen && !met.is_empty() && !met.contains(&false)
+    }
+
     /// Whether that file names a free-threaded Python, as `3.14t` does.
     #[must_use]
     pub fn pins_free_threads(&self) -> bool {
@@ -252,6 +280,21 @@ impl EnvironmentRequest {
     }
 }
 
+/// The name and the constraint in a line such as `torch[cuda]>=2 --hash=…`. `None` if it has a condition or an address.
+fn name_and_constraint(line: &str) -> Option<(&str, &str)> {
+    let line = line.split(" --").next().filter(|line| !line.contains([';', '@', '/']))?;
+    let (name, rest) = line.split_at(line.find(['[', '<', '>', '=', '!', '~', ' ', '(']).unwrap_or(line.len()));
+    Some((name, rest.rsplit(']').next()?.trim_matches([' ', '(', ')'])))
+}
+
+/// [`allows_python`] compares only numbers, but `==2.5.1+cpu` and `==1.0.post1` mean exactly that.
+fn allows_version(constraint: &str, version: &str) -> bool {
+    match constraint.strip_prefix("==").map(str::trim) {
+        Some(exact) if exact.contains(|letter: char| letter.is_ascii_alphabetic()) => exact == version,
+        _ => allows_python(constraint, version),
+    }
+}
+
 fn pin_files(requirements: &Path) -> Vec<PathBuf> {
     let mut paths = vec![requirements.with_file_name(".python-version"), PathBuf::from(".python-version")];
     paths.dedup();
@@ -263,6 +306,22 @@ pub(super) fn frame(hasher: &mut blake3::Hasher, bytes: &[u8]) {
     hasher.update(&(bytes.len() as u64).to_le_bytes()).update(bytes);
 }
 
+/// Reads the list of an active environment. It gives an environment even if it has no packages.
+fn from_frozen(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Option<Recipe>, EnvironmentError> {
+    let list = text_of(&file, &wanted.bytes)?;
+    if let Some(what) = frozen::obstacles(&list) {
+        return Err(EnvironmentError::NotOnIndex { what });
+    }
+    let (install, file) = if frozen::is_conda_list(&list) {
+        (Install::Conda, frozen::CONDA_FILE.into())
+    } else {
+        (Install::Requirements, file)
+    };
+    let wanted = EnvironmentRequest { is_project: true, ..wanted.clone() };
+    let recipe = from_requirements(&wanted, install, file.clone())?;
+    Ok(Some(Recipe { is_frozen: true, ..recipe.unwrap_or_else(|| Recipe::of_one_file(install, file, b"")) }))
+}
+
 /// Reads a requirements file, or an environment file of conda, whose entries for pip have the same form.
 fn from_requirements(
     wanted: &EnvironmentRequest,
@@ -271,7 +330,9 @@ fn from_requirements(
 ) -> Result<Option<Recipe>, EnvironmentError> {
     let mut recipe = Recipe { is_project: wanted.is_project, ..Recipe::new(install, file.clone()) };
     // conda starts pip in the directory of its file.
-    let base = file.parent().filter(|_| install == Install::Conda).unwrap_or(Path::new("")).to_owned();
+    let mut starts = Path::new(&wanted.wishes.directory).ancestors();
+    let base = if install == Install::Conda { file.parent() } else { starts.find(|start| file.starts_with(start)) };
+    let base = base.unwrap_or(Path::new("")).to_owned();
     let (mut has_local, mut copied, mut installs) = (false, Vec::new(), false);
     let mut pending = vec![(file, wanted.bytes.clone())];
     while let Some((path, bytes)) = pending.pop() {
@@ -325,6 +386,9 @@ fn from_requirements(
     if !installs {
         return Ok(None);
     }
+    if has_local && install == Install::Requirements {
+        recipe.base = base;
+    }
     if has_local && wanted.is_project {
         recipe.add_project(wanted, copied)?;
     } else if has_local {
@@ -347,7 +411,7 @@ fn add_requirements(
         recipe.files.insert(path.to_owned(), text.into_bytes());
         return Ok(written.iter().flat_map(|line| entries_of_list(line)).collect());
     }
-    let kept = written.iter().filter(|line| !(wanted.is_layered && names_foundations(line)));
+    let kept = written.iter().filter(|line| !names_foundations(line));
     let lines: Vec<String> = kept
         .map(|line| without_ignored_options(line))
         .map(|line| if wanted.is_project && is_own_package(&line) { format!("-e {line}") } else { line })

@@ -135,7 +135,7 @@ fn the_type_of_a_lock_file_depends_on_its_name() {
 }
 
 #[test]
-fn a_layered_environment_does_not_install_the_package_that_the_node_provides() {
+fn an_environment_does_not_install_the_package_that_the_node_provides() {
     let text = "numpy==1.0 # kept\nFoundations==0.1.0\ndessa_foundations>=0.1\n./dist/dessa_foundations-0.1.whl\n\
                 foundations_contrib\nfoundations-of-statistics\n";
     let layered =
@@ -145,8 +145,22 @@ fn a_layered_environment_does_not_install_the_package_that_the_node_provides() {
     assert_eq!(file, "numpy==1.0\nfoundations-of-statistics");
     let none = EnvironmentRequest { bytes: b"dessa-foundations\n".to_vec(), ..layered };
     assert_eq!(Recipe::read(&none).unwrap(), None, "nothing is left to install");
-    let exact = requirements("Foundations==0.1.0\n", None).unwrap().unwrap();
-    assert_eq!(exact.files[Path::new("requirements.txt")], b"Foundations==0.1.0\n");
+    assert_eq!(requirements("Foundations==0.1.0\n", None).unwrap(), None);
+}
+
+#[test]
+fn active_versions_count_only_if_they_are_one_way_to_install_the_list() {
+    let versions =
+        [("torch", "2.5.1+cu121"), ("scikit-learn", "1.5.0")].map(|(name, it)| (name.to_owned(), it.to_owned()));
+    let allows =
+        |text| wanted(RecipeKind::Requirements, "requirements.txt", text, None).allows(&versions.clone().into());
+    for text in ["torch", "torch==2.5.1", "Scikit_Learn[all]>=1.2,<2\npytest", "torch\nscikit-learn<1; os_name == 'nt'"]
+    {
+        assert!(allows(text), "{text}");
+    }
+    for text in ["pytest", "torch\nscikit-learn==1.4.2 --hash=sha256:1", "torch==2.5.1+cpu", "torch~=2.4.0"] {
+        assert!(!allows(text), "{text}");
+    }
 }
 
 #[test]

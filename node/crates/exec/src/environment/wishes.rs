@@ -19,6 +19,12 @@ pub struct BuildWishes {
     pub variables: BTreeMap<String, String>,
     /// `name==version` of packages. They limit the versions, and install nothing by themselves.
     pub pins: Vec<String>,
+    /// The requirements themselves, if they are in no file of the project.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub list: String,
+    /// The directory of the project in which the user would run pip. The paths in the requirements count from there.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub directory: String,
 }
 
 impl BuildWishes {

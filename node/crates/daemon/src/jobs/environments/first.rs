@@ -102,14 +102,18 @@ async fn warn_of_differences(run: &LocalAttempt, first: &FirstEnvironment, used:
     }
 }
 
-/// For a job that runs in the node's own Python. Nothing is built for it, so a difference is only named. An ordinary
+/// Whether a job may start Python.
+pub(crate) fn names_python(spec: &proto::GroupSpec) -> bool {
+    spec.command.iter().any(|word| ["python", "torchrun", ".py"].iter().any(|part| word.contains(part)))
+}
+
+/// For a job that has asked for the node's own Python. Nothing is built for it, so a difference is only named. An ordinary
 /// job records nothing until it `has_saved` a checkpoint.
 pub(crate) async fn compare_python(jobs: &Jobs, run: &LocalAttempt, has_saved: bool) {
     let spec = &run.spec;
     let uses_python = || {
         let files = || crate::bundle::submitted_files(&run.context.blobs, spec);
-        spec.command.iter().any(|word| ["python", "torchrun", ".py"].iter().any(|part| word.contains(part)))
-            || files().is_some_and(|it| it.files.iter().any(|file| file.path.ends_with(".py")))
+        names_python(spec) || files().is_some_and(|it| it.files.iter().any(|file| file.path.ends_with(".py")))
     };
     let of_rerun = rerun::first_python(run);
     let may_repeat = spec.retries > 0 || spec.options.checkpoint.is_some() || run.checkpoint.is_some();
@@ -125,9 +129,15 @@ pub(crate) async fn compare_python(jobs: &Jobs, run: &LocalAttempt, has_saved: b
     note(run, UsedEnvironment { versions, is_partial: true, first }).await;
 }
 
+/// Spares a job the comparison with other attempts, because its shell decides the `python` of them all.
+pub(crate) fn note_fixed(run: &LocalAttempt, python: &str) {
+    let versions = EnvironmentVersions { python: python.to_owned(), ..EnvironmentVersions::default() };
+    run.state.environment.get_or_init(|| Arc::new(UsedEnvironment { versions, is_partial: true, first: None }));
+}
+
 /// The record of another node may have arrived late, as after a partition.
 pub(crate) async fn compare_again(run: &LocalAttempt) {
-    if let Some(used) = run.state.environment.get().filter(|_| has_siblings(run))
+    if let Some(used) = run.state.environment.get().filter(|used| used.first.is_some() && has_siblings(run))
         && let Some(first) = read(run).filter(|first| used.first.as_ref() != Some(first))
     {
         warn_of_differences(run, &first, used).await;

@@ -7,15 +7,19 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use exec::environment::{Environment, installed_files, packages, versions_in};
+use api::runtime_info::RuntimeInfo;
+use exec::environment::{Environment, frozen, installed_files, packages, versions_in};
 use futures::future::join_all;
+use proto::cluster::environments::{EnvironmentVersions, minor_version};
 use proto::history::event::Event;
 use proto::history::record::JobRecord;
+use proto::model::codec::to_text;
 use proto::model::fields::{INSTALLED, TaggedFields};
 use proto::model::job::EnvironmentRule;
+use proto::private::shell_python::{PythonKind, ShellPython};
 use proto::{ContentId, GroupSpec, NodeId};
 
-use super::node_variables;
+use super::{active, node_variables};
 use crate::error::{NodeError, blocking};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
@@ -25,6 +29,9 @@ const OF_NODE: &str = "node\n";
 /// The starts of the keys that mean a built environment. A node can build a pinned one again.
 const OF_BUILT: &str = "built\n";
 const OF_PINNED: &str = "pinned\n";
+/// The key for the Python of the shell, and the start of its digest if the job has got that very environment.
+const OF_SHELL: &str = "shell\n";
+const ACTIVE: &str = "active ";
 const ASK: &str = "import sys; print('\\n'.join([sys.version.split()[0]] + sys.path))";
 const ASK_MAX: Duration = Duration::from_secs(20);
 /// The answer of an interpreter is used for this time. Its directories are read each time.
@@ -40,7 +47,7 @@ pub(super) fn answer(jobs: &Jobs, key: &str) -> Option<Vec<String>> {
         return Some(of_node(jobs, key));
     }
     let Some(id) = key.strip_prefix(OF_BUILT).or_else(|| key.strip_prefix(OF_PINNED)) else {
-        return node_variables::answer(jobs, key);
+        return active::answer(jobs, key).or_else(|| node_variables::answer(jobs, key));
     };
     Some(jobs.environments.built_root(id).map(|root| of_built(&root)).unwrap_or_default())
 }
@@ -134,14 +141,56 @@ fn is_pinned(jobs: &Jobs, spec: &GroupSpec, installed: &[String]) -> bool {
     is_lock || versions_in(installed).iter().all(|(name, version)| pins.get(name) == Some(version))
 }
 
+/// What the Python of its shell means for the result of a job. Blocks.
+fn of_shell(spec: &GroupSpec, python: Option<&ShellPython>) -> String {
+    let Some(python) = python else { return String::new() };
+    let is_own = python.kind != PythonKind::System && spec.environment.is_none();
+    if !is_own {
+        return digest(&[python.version.clone(), to_text(&python.packages)]);
+    }
+    // Code that is on no index has no version.
+    let list = python.list.as_ref().filter(|list| frozen::obstacles(list).is_none());
+    let files = format!("{} {:?}", python.stamp, python.list);
+    format!("{ACTIVE}{}", digest(&[python.version.clone(), list.cloned().unwrap_or(files)]))
+}
+
+/// Whether the job `earlier`, whose shell `had` this digest, has used the packages that the shell of `spec` asks for.
+async fn agrees_with_shell(jobs: &Jobs, spec: &GroupSpec, earlier: &JobRecord, had: &str) -> Result<bool, NodeError> {
+    let shell = match spec.shell() {
+        Some(reference) => jobs.private.shell(reference).await?,
+        None => None,
+    };
+    let python = shell.and_then(|shell| shell.python).filter(|python| active::applies(spec, python));
+    let own = of_shell(spec, python.as_ref());
+    if own == had || own.starts_with(ACTIVE) || had.starts_with(ACTIVE) {
+        return Ok(own == had);
+    }
+    let Some(python) = python.filter(|it| it.kind != PythonKind::System || spec.environment.is_none()) else {
+        return Ok(true);
+    };
+    let content = earlier.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.runtime_info);
+    let bytes = content.map(|content| jobs.context.store.inline(content)).transpose()?.flatten();
+    let info: RuntimeInfo = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let recorded = EnvironmentVersions { packages: versions_in(&info.packages), python: info.python };
+    let by_hand = EnvironmentVersions { packages: python.packages, python: python.version };
+    Ok(["", by_hand.python.as_str()].contains(&minor_version(&recorded.python)) && by_hand.agrees_with(&recorded))
+}
+
 /// Records what an attempt is about to run with. Without this record, its result is not reused.
-pub(crate) async fn record(jobs: &Arc<Jobs>, run: &LocalAttempt, built: Option<Arc<Environment>>) {
+pub(crate) async fn record(
+    jobs: &Arc<Jobs>,
+    run: &LocalAttempt,
+    built: Option<Arc<Environment>>,
+    python: Option<&ShellPython>,
+) {
     if run.spec.options.cache.is_none() || run.attempt.node_rank() > 0 {
         return;
     }
     let (shared, spec, attempt) = (jobs.clone(), run.spec.clone(), run.attempt);
+    let by_hand = of_shell(&spec, python);
     let look = move || {
         let mut digests = BTreeMap::from([node_variables::record(&shared, &spec.user)]);
+        digests.insert(OF_SHELL.to_owned(), by_hand);
         if spec.image.is_none() {
             let key = key_of(&spec);
             digests.insert(key.clone(), digest(&of_node(&shared, &key)));
@@ -170,7 +219,10 @@ impl InstalledSurvey {
         spec: &GroupSpec,
         earlier: &JobRecord,
     ) -> Result<bool, NodeError> {
-        let Ok(Some((attempt, digests))) = earlier.fields.get(&INSTALLED) else { return Ok(false) };
+        let Ok(Some((attempt, mut digests))) = earlier.fields.get(&INSTALLED) else { return Ok(false) };
+        if !agrees_with_shell(jobs, spec, earlier, &digests.remove(OF_SHELL).unwrap_or_default()).await? {
+            return Ok(false);
+        }
         for (key, had) in digests.into_iter().filter(|(key, _)| key != node_variables::KEY) {
             // The new job may have another user.
             let key = if key.starts_with(OF_NODE) { key_of(spec) } else { key };

@@ -2,6 +2,7 @@
 //! gives them to other nodes, and `peer_messages/environments.rs` has the messages. The log does not say which node has which
 //! environment: who wants to know asks the nodes. `choice.rs` gives all attempts of a job the same versions.
 
+pub(crate) mod active;
 mod choice;
 mod fetch;
 pub(super) mod first;
@@ -14,7 +15,7 @@ mod rerun;
 mod serve;
 pub(super) mod uv;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -56,6 +57,7 @@ pub(crate) struct Transfers {
     /// Locked while the first environment of a group is recorded.
     recording: tokio::sync::Mutex<()>,
     recent: recent::RecentEnvironments,
+    sources: active::RecentSources,
     /// What the interpreters of this node have said about themselves, and when.
     pythons: Mutex<BTreeMap<std::path::PathBuf, (Instant, String)>>,
 }
@@ -103,8 +105,23 @@ impl Jobs {
         dry_run: bool,
     ) -> Result<Vec<Listed>, NodeError> {
         let jobs = self.clone();
-        let remove = move || jobs.remove_unused_environments(unused_for, dry_run);
+        let remove = move || jobs.remove_unused_environments(unused_for, BTreeSet::new(), dry_run);
         blocking(move || remove().map_err(|error| NodeError::Invalid(error.to_string()))).await
+    }
+
+    /// The environments of this node that no connected node could give it again.
+    pub(crate) async fn last_environments(self: &Arc<Self>) -> Result<BTreeSet<String>, NodeError> {
+        let mut own = Vec::new();
+        let mut elsewhere = BTreeSet::new();
+        for (node, stored) in self.survey_environments().await? {
+            let stored = stored.unwrap_or_default().into_iter();
+            if node == self.context.me {
+                own.extend(stored);
+            } else {
+                elsewhere.extend(stored.filter(|it| it.origin.obstacle.is_empty()).map(|it| it.origin.id));
+            }
+        }
+        Ok(own.into_iter().filter(|it| !elsewhere.contains(&it.origin.id)).map(|it| it.key).collect())
     }
 
     /// Whether an environment came or went within this time. Its blobs are a second copy that nothing refers to.
@@ -138,9 +155,18 @@ pub(crate) fn request_of(
     wanted: &EnvironmentSpec,
     work: &Path,
 ) -> Result<EnvironmentRequest, StartFailure> {
-    // A link of the bundle could lead to a file that only the node may read.
-    let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::model::blob::os_path(&wanted.path)));
-    let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
+    let bytes = read_requirements(work, &wanted.path).map_err(|error| system(&error))?;
+    Ok(request_with(jobs, run, wanted, bytes, work))
+}
+
+/// The same with the `bytes` of its requirements.
+fn request_with(
+    jobs: &Jobs,
+    run: &LocalAttempt,
+    wanted: &EnvironmentSpec,
+    bytes: Vec<u8>,
+    work: &Path,
+) -> EnvironmentRequest {
     let is_layered = wanted.rule != EnvironmentRule::Exact;
     let is_project = run.spec.requirement.flags.installs_project || run.spec.options.extras.is_some();
     let mut variables = run.spec.env.clone();
@@ -150,14 +176,16 @@ pub(crate) fn request_of(
         variables.insert(name.clone(), own.unwrap_or(value).clone());
     }
     let extras = run.spec.options.extras.clone().unwrap_or_default();
-    Ok(EnvironmentRequest {
+    // Other nodes of an earlier release can build for this one, unless it names a directory.
+    let directory = run.spec.options.chdir.clone().filter(|_| is_project && wanted.path.contains('/'));
+    EnvironmentRequest {
         python: wanted.python.clone(),
         is_layered,
         is_project,
-        wishes: BuildWishes { extras, variables, pins: Vec::new() },
+        wishes: BuildWishes { extras, variables, directory: directory.unwrap_or_default(), ..BuildWishes::default() },
         cpus: run.spec.requirement.cpu_milli.div_ceil(1_000),
         ..request(jobs, &run.spec.user, &wanted.path, bytes, work)
-    })
+    }
 }
 
 /// The request for the requirements at `path` in the directory `project`, with the default Python.
@@ -184,10 +212,13 @@ fn request(jobs: &Jobs, user: &str, path: &str, bytes: Vec<u8>, project: &Path) 
     }
 }
 
-/// Reads the requirements that another node has named. The path must not lead out of the project.
+/// A path or a link must not lead out of the project, to a file that only the node may read.
 fn read_requirements(project: &Path, path: &str) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    job_files::JobDirectory::open(project)?.read(Path::new(path))?.take(32 << 20).read_to_end(&mut bytes)?;
+    job_files::JobDirectory::open(project)?
+        .read(&proto::model::blob::os_path(path))?
+        .take(32 << 20)
+        .read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 

@@ -60,6 +60,40 @@ fn suitable<'a>(
     wishes.suitable(&run.spec.requirement, &own.capacity, nodes, count).map_err(StartFailure::DataMissing)
 }
 
+/// The other nodes that are up and could run the job.
+pub(super) async fn others(run: &LocalAttempt) -> Vec<(NodeId, Capacity)> {
+    let view = run.context.event_loop.view().await;
+    let Ok(view) = view.inspect_err(|error| tracing::warn!(%error, "cannot look for other nodes")) else {
+        return Vec::new();
+    };
+    let is_able = |&(&node, seen): &(&NodeId, &NodeView)| {
+        let is_up = node != view.me && seen.connected && seen.accepting() == Accepting::Yes;
+        is_up && is_allowed(run, node, seen) && seen.capacity.could_run(&run.spec.requirement)
+    };
+    view.nodes.iter().filter(is_able).map(|(&node, seen)| (node, seen.capacity.clone())).collect()
+}
+
+/// The failure of an attempt that would have other versions than the `first`. The job waits for the node that had those,
+/// unless it needs several nodes, or a pool would start one machine after the other for it.
+pub(super) async fn unlike_first(run: &LocalAttempt, first: &FirstEnvironment, differences: &str) -> StartFailure {
+    let view = run.context.event_loop.view().await;
+    let may_return = view.is_ok_and(|view| {
+        let is_lasting =
+            |seen: &NodeView| is_allowed(run, first.node, seen) && (seen.connected || !seen.is_temporary());
+        first.node != view.me && view.nodes.get(&first.node).is_some_and(is_lasting)
+    });
+    if may_return && run.spec.round().len() == 1 && !run.context.is_temporary {
+        return StartFailure::DataMissing(format!(
+            "environment like the first of this job: {differences:.REASON_MAX$}"
+        ));
+    }
+    StartFailure::Environment(format!(
+        "node {} cannot build the environment that this work had first: {differences}; give --python, pin these \
+         packages, or choose equal nodes",
+        run.context.name
+    ))
+}
+
 /// Fails if other nodes meet wishes that this one does not.
 pub(super) async fn check(jobs: &Jobs, run: &LocalAttempt, wishes: &NodeWishes) -> Result<(), StartFailure> {
     if wishes.python.is_empty() || wishes.are_met_by(&jobs.machine.capacity(), &run.spec.requirement) {
@@ -91,7 +125,7 @@ pub(super) async fn failure(
     let text = if let EnvironmentError::Build { tail, .. } = &error { tail.clone() } else { error.to_string() };
     let Ok(view) = run.context.event_loop.view().await else { return StartFailure::Environment(text) };
     if let EnvironmentError::OtherPython { allowed, .. } = &error
-        && has_python_elsewhere(&view, allowed)
+        && has_python_elsewhere(run, &view, allowed)
     {
         return StartFailure::DataMissing(format!("Python {allowed}"));
     }
@@ -110,8 +144,8 @@ pub(super) async fn failure(
 }
 
 /// Nodes announce only the first two numbers of their versions.
-fn has_python_elsewhere(view: &ViewSnapshot, allowed: &str) -> bool {
-    let others = view.nodes.iter().filter(|(node, _)| **node != view.me);
+fn has_python_elsewhere(run: &LocalAttempt, view: &ViewSnapshot, allowed: &str) -> bool {
+    let others = view.nodes.iter().filter(|&(&node, seen)| node != view.me && is_allowed(run, node, seen));
     let mut versions = others.flat_map(|(_, seen)| &seen.capacity.pythons);
     versions.any(|version| [0, 99].iter().any(|patch| allows_python(allowed, &format!("{version}.{patch}"))))
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use exec::environment::{BuildSecrets, Environment};
 use proto::GroupId;
 use proto::model::job::{EnvironmentSpec, StartFailure};
+use proto::private::shell_python::ShellPython;
 
 use crate::jobs::attempt::layout::{log_len, log_path};
 use crate::jobs::storing::UsedEnvironment;
@@ -16,7 +17,7 @@ use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 
 /// A change of the machine reaches the jobs of a running group after this time.
-const VALID_FOR: Duration = Duration::from_secs(10);
+pub(super) const VALID_FOR: Duration = Duration::from_secs(10);
 
 /// The id of the environment that each group has got, and when.
 pub(super) type RecentEnvironments = Mutex<BTreeMap<GroupId, (Instant, String, Arc<UsedEnvironment>)>>;
@@ -28,6 +29,7 @@ pub(crate) async fn recall_or_build(
     wanted: &EnvironmentSpec,
     work: &Path,
     secrets: BuildSecrets,
+    python: Option<&ShellPython>,
 ) -> Result<Option<Arc<Environment>>, StartFailure> {
     let job = run.attempt.job;
     let known = {
@@ -45,7 +47,7 @@ pub(crate) async fn recall_or_build(
     }
     let log = log_path(&run.context.home, run.attempt);
     let len = log_len(&log);
-    let build = Box::pin(super::choice::build(jobs, run, wanted, work, secrets));
+    let build = Box::pin(super::choice::build(jobs, run, wanted, work, secrets, python));
     let built = run.context.blob_link.waiting.watch(job, "its environment", Some(format!("{wanted:?}")), build).await?;
     // Each job must get the warnings about its environment.
     if let Some((built, used)) = built.as_ref().zip(run.state.environment.get()).filter(|_| log_len(&log) == len) {

@@ -165,13 +165,16 @@ async fn install(
         jobs.context.blob_link.fetch_bundle(order.bundle, &providers).await.map_err(|error| error.to_string())?;
     let is_project = order.path.starts_with(PROJECT_MARK);
     let (path, wishes) = order.path.split_once(WISHES_MARK).unwrap_or((&order.path, "{}"));
-    let wishes = serde_json::from_str(wishes).map_err(|_| "its release is too old for this job".to_owned())?;
+    let wishes: exec::environment::BuildWishes =
+        serde_json::from_str(wishes).map_err(|_| "its release is too old for this job".to_owned())?;
+    let list = wishes.list.clone();
     let (user, path) = (needs.user.clone(), path.trim_start_matches(PROJECT_MARK).to_owned());
     let (directory, wanted) = on_disk(jobs, move |jobs| {
         let directory = tempfile::tempdir_in(jobs.context.blobs.temp_dir())?;
         let project = directory.path().join("project");
         jobs.context.blobs.unpack(&files, &project).map_err(io::Error::other)?;
-        let wanted = request(jobs, &user, &path, read_requirements(&project, &path)?, &project);
+        let bytes = if list.is_empty() { read_requirements(&project, &path)? } else { list.into_bytes() };
+        let wanted = request(jobs, &user, &path, bytes, &project);
         Ok((directory, wanted))
     })
     .await?;

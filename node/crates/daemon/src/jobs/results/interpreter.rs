@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use exec::environment::installation::{Installation, version_in_name};
 use exec::inventory::PYTHON_CACHE_FILE;
 use exec::inventory::command::{is_open_to_all, on_path};
 use exec::inventory::python::full_version;
@@ -12,7 +13,7 @@ use crate::jobs::attempt::layout::{start_dir, work_dir};
 use crate::jobs::{Jobs, LocalAttempt};
 
 /// The program of the job, if it is a Python of this machine.
-pub(super) fn named(run: &LocalAttempt) -> Option<&str> {
+pub(crate) fn named(run: &LocalAttempt) -> Option<&str> {
     let spec = &run.spec;
     let program = spec.command.get(if api::job::session::is_shell(&spec.command) { 3 } else { 0 })?;
     let is_here = spec.image.is_none() && spec.external_process.is_none();
@@ -38,10 +39,12 @@ pub(super) fn version(jobs: &Jobs, run: &LocalAttempt, program: &str, provided: 
     version_of(&found, &node_dirs, &run.context.home.dir().join(PYTHON_CACHE_FILE))
 }
 
-/// What follows `python` in the name of an interpreter: nothing, `3` or `3.11`.
-fn version_in_name(program: &Path) -> Option<&str> {
-    let rest = program.file_name()?.to_str()?.strip_prefix("python")?;
-    rest.chars().all(|it| it.is_ascii_digit() || it == '.' || it == 't').then_some(rest)
+/// With three numbers, if they can be found. Blocks.
+pub(super) fn version_in(jobs: &Jobs, installation: &Installation) -> String {
+    let node_dirs =
+        Vec::from_iter(std::env::split_paths(&jobs.programs.variables["PATH"]).filter(|dir| dir.is_absolute()));
+    let full = version_of(&installation.interpreter, &node_dirs, &jobs.context.home.dir().join(PYTHON_CACHE_FILE));
+    full.unwrap_or_else(|| installation.version.clone())
 }
 
 /// In the directories `closed`, the job can execute only what all accounts can. Without `python`, it gets `python3`.

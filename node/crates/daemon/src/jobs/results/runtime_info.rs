@@ -14,8 +14,10 @@ use serde_json::value::RawValue;
 
 use super::interpreter;
 use crate::jobs::attempt::layout::attempt_dir;
+use crate::jobs::environments::active;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
+use exec::environment::installation::Installation;
 use exec::environment::{Environment, packages};
 use exec::inventory::machine::memory_total;
 use local::home::Home;
@@ -100,15 +102,20 @@ fn path(home: &Home, attempt: AttemptId) -> PathBuf {
 }
 
 /// Writes the runtime information of an attempt that is about to start, so that it survives a restart of the daemon.
-/// Blocks.
-pub(crate) fn note(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environment>) {
-    let requested = &run.spec.requirement.python;
-    let program = interpreter::named(run);
-    if environment.is_none() && run.reservation.gpus.is_empty() && requested.is_empty() && program.is_none() {
+/// `environment` was built for it, or `installation` was chosen. `is_named` says whether it may start Python. Blocks.
+pub(crate) fn note(
+    jobs: &Jobs,
+    run: &LocalAttempt,
+    environment: Option<&Environment>,
+    installation: Option<&Installation>,
+    is_named: bool,
+) {
+    let is_named = (is_named && run.spec.image.is_none()) || !run.spec.requirement.python.is_empty();
+    if environment.is_none() && run.reservation.gpus.is_empty() && !is_named {
         return;
     }
-    let mut with = of_group(jobs, run, environment);
-    if let Some(program) = program {
+    let mut with = of_group(jobs, run, environment, installation, is_named);
+    if let Some(program) = interpreter::named(run).filter(|_| installation.is_none()) {
         with.python = interpreter::version(jobs, run, program, &with.python).unwrap_or_default();
     }
     let known = jobs.machine.capacity().gpus;
@@ -122,7 +129,13 @@ pub(crate) fn note(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environ
 }
 
 /// The information without the GPUs of the attempt. Blocks.
-fn of_group(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environment>) -> RuntimeInfo {
+fn of_group(
+    jobs: &Jobs,
+    run: &LocalAttempt,
+    environment: Option<&Environment>,
+    installation: Option<&Installation>,
+    is_named: bool,
+) -> RuntimeInfo {
     let group = run.attempt.job.group;
     let id = environment.map(|it| it.id.clone()).unwrap_or_default();
     let last = lock(&jobs.runtime_infos.last_listed).clone();
@@ -133,11 +146,26 @@ fn of_group(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environment>) 
     if let Some(environment) = environment {
         info.packages = packages::packages(&environment.root);
         info.python = packages::python_version(&environment.root);
-    } else if !run.spec.requirement.python.is_empty() {
+    } else if let Some(installation) = installation.filter(|_| is_named) {
+        info.packages = installation.packages();
+        info.python = interpreter::version_in(jobs, installation);
+    } else if is_named && run.spec.external_process.is_none() {
+        info.packages = of_node(jobs, run).map(|found| found.packages()).unwrap_or_default();
         info.python.clone_from(&run.spec.requirement.python);
     }
     *lock(&jobs.runtime_infos.last_listed) = Some((group, info.clone()));
     info
+}
+
+/// The Python of a job that takes what its node has. Blocks.
+fn of_node(jobs: &Jobs, run: &LocalAttempt) -> Option<Installation> {
+    let wanted = &run.spec.requirement.python;
+    let interpreter = match interpreter::named(run).filter(|program| program.contains('/')) {
+        Some(program) => Some(PathBuf::from(program)).filter(|program| program.is_absolute())?,
+        None if wanted.is_empty() => active::default_interpreter(jobs, run)?,
+        None => jobs.environments.interpreter(wanted, run.user().is_some()).ok()?,
+    };
+    active::look(jobs, &run.spec.user, &interpreter)
 }
 
 impl RuntimeInfos {
