@@ -70,6 +70,15 @@ pub struct Choices {
     /// In a rerun of some jobs of an array: the id of that array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs: Option<String>,
+    /// In the job of a step: the ids of the jobs of the steps that it needs directly.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<String>,
+    /// In a step with a `dir` of its own: a name for that directory. Only steps with the same one pass files on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_directory: Option<String>,
+    /// In a step: its `files` may name what earlier steps write without declaring it. Its worker checks them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_files: bool,
 }
 
 impl Choices {
