@@ -74,12 +74,10 @@ class Backup(DataCase):
                 lock.unlink()
         self.assertEqual((backup.returncode, list(lock.parent.iterdir())), (0, []))
 
-    def test_a_dataset_without_any_file_gets_a_warning(self):
+    def test_a_dataset_without_any_file_is_refused(self):
         self.start("a")
         (mount := self.lab.base / "data/mnt/images").mkdir(parents=True)
-        self.assertIn(
-            "no file; is a disk not mounted?", self.lab.call("a", "dataset", "add", "images", mount.parent).stderr
-        )
+        self.assertIn("is a disk not mounted?", self.lab.refused("a", "dataset", "add", "images", mount.parent))
         (mount / "empty").touch()
         self.assertNotIn("warning", self.lab.call("a", "dataset", "add", "images", mount.parent).stderr)
 

@@ -68,7 +68,8 @@ impl RevisionDraft {
         let (mut project, mut made_by) = (String::new(), None);
         let mut written = Vec::new();
         if !request.from_job.is_empty() {
-            let (id, of_job) = take_job(node, &request.from_job, before, &mut spec, &mut written).await?;
+            let names_model = !job.command.is_empty() || !request.models.is_empty();
+            let (id, of_job) = take_job(node, &request.from_job, before, names_model, &mut spec, &mut written).await?;
             scope::check_flow(node, &format!("job {id}"), &of_job, &spec.project)?;
             (request.from_job, project, made_by) = (id.to_string(), of_job, Some(id));
         }
@@ -218,6 +219,7 @@ async fn take_job(
     node: &NodeHandle,
     text: &str,
     before: Option<&Revision>,
+    names_model: bool,
     spec: &mut GroupSpec,
     written: &mut Vec<String>,
 ) -> Result<(JobId, String), ApiError> {
@@ -250,7 +252,7 @@ async fn take_job(
     let stored = StoredFiles::of(node, id, &group, Some(record)).await?;
     let (list, private) = stored.list_to_run(node, &spec.user).await?;
     let files;
-    (files, *written) = written::of_job(id, &list);
+    (files, *written) = written::of_job(id, &list, names_model)?;
     stored.fetch(node, &Vec::from_iter(files.contents()), |_| {}).await?;
     take_environment(&job, spec);
     // The job may have changed the file from which its environment was built.

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use api::error::ErrorBody;
 use daemon::NodeHandle;
 use proto::results::{FileList, FileRole, content};
 use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile};
 
 use crate::package::{PACKAGE_MANIFEST, file_in, is_servable};
-use server::auth::rights;
 use server::error::ApiError;
 use server::lookup::files::StoredFiles;
 use server::lookup::job_records;
@@ -40,24 +40,28 @@ fn models(list: &FileList) -> Vec<ManifestFile> {
 }
 
 /// The files that a service of a job gets, and the paths of its own models. Artifacts count if it wrote no other model.
-pub(crate) fn of_job(id: JobId, list: &FileList) -> (Manifest, Vec<String>) {
+///
+/// # Errors
+/// The only models are submitted ones, and the service has neither a command nor a version that `names_model`.
+pub(crate) fn of_job(id: JobId, list: &FileList, names_model: bool) -> Result<(Manifest, Vec<String>), ErrorBody> {
     let directory = list.directory();
     if file_in(&directory, PACKAGE_MANIFEST).is_some() {
-        return (directory, Vec::new());
+        return Ok((directory, Vec::new()));
     }
     let own = models(list);
     let needs_artifacts = !own.is_empty() && own.iter().all(|file| list.role(&file.path) == FileRole::Artifact);
     let files = if needs_artifacts { list.all() } else { directory };
     let written = own_models(&files, |file| own.contains(file));
     if written.is_empty()
+        && !names_model
         && let Some(file) = files.files.iter().find(|file| is_model(&file.path))
     {
-        let path = &file.path;
-        rights::tell_caller(format!(
-            "job {id} wrote no new model, so one that it was submitted with is served, such as {path}"
+        return Err(ErrorBody::bad_input(
+            format!("job {id} has written no model, and was only submitted with {}", file.path),
+            "name the job that has written it, or serve its directory or a version of the model",
         ));
     }
-    (files, written)
+    Ok((files, written))
 }
 
 /// The paths of the models that the jobs of these versions wrote, in versions with several models.

@@ -368,7 +368,7 @@ async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest
             let is_file = is_file && files.files.len() == 1;
             (Version { is_file, ..blocking(move || checked_version(id, &files)).await? }, job.is_some())
         }
-        (Err(_), Some(job)) if request.bundle.is_empty() => files_of_job(node, job, &request.path).await?,
+        (Err(_), Some(job)) if request.bundle.is_empty() => (files_of_job(node, job, &request.path).await?, true),
         _ => {
             let hint = "give the manifest from POST /bundles as bundle, or a job";
             return Err(ErrorBody::bad_input("the request names no files", hint).into());
@@ -378,14 +378,19 @@ async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest
     Ok((Version { job, source: request.source.clone(), ..version }, is_of_job))
 }
 
-/// A file or a directory in the list of a job, or else the artifact with that key, and whether the job has made any of
+/// A file or a directory in the list of a job, or else the artifact with that key. The job must have made one of
 /// these files. No file is read or copied.
-async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<(Version, bool), ApiError> {
+async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<Version, ApiError> {
     let (group, job) = job_records(node, id).await?;
     let Some(job) = job.filter(|job| has_ended(id, &group, Some(job))) else {
         let hint = "wait for it with fnode job wait; for an array, name one of its jobs";
         return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} has no stored files yet"), hint).into());
     };
+    if job.state() == proto::JobState::Failed {
+        let hint = format!("to add what it has left anyway, copy that with fnode job get {id}, and add the copy");
+        let message = format!("job {id} has failed, so its files may be incomplete");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+    }
     let path: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let mut path = path.join("/");
     let key = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.artifacts.get(&path).cloned());
@@ -403,11 +408,12 @@ async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<(Versi
         let message = format!("job {id} has left no files at {path:?}");
         return Err(ErrorBody::not_found(message, format!("see them with fnode job files {id}")).into());
     } else if !is_of_job {
-        rights::tell_caller(format!(
-            "job {id} was submitted with {path} and has not changed it, so it is not its maker"
-        ));
+        let message = format!("job {id} was submitted with {path}, and has not written it");
+        return Err(
+            ErrorBody::not_found(message, "name the job that has, or add your own file without --from-job").into()
+        );
     }
-    Ok((Version { is_file, ..store_manifest(node, Manifest { files, removed: Vec::new() }).await? }, is_of_job))
+    Ok(Version { is_file, ..store_manifest(node, Manifest { files, removed: Vec::new() }).await? })
 }
 
 /// The entries below `path`, relative to it, and whether `path` is a single file.

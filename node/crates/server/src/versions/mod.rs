@@ -299,8 +299,7 @@ fn checked_version(manifest: proto::ContentId, files: &Manifest) -> Result<Versi
     let total_bytes = files.contents().try_fold(0_u64, |sum, (_, size)| sum.checked_add(size));
     let total_bytes = total_bytes.ok_or_else(|| refuse("their sizes are wrong".to_owned()))?;
     if files.contents().next().is_none() {
-        let note = "warning: this version has only directories or links, and no file; is a disk not mounted?";
-        crate::auth::rights::tell_caller(note.to_owned());
+        return Err(refuse("they are only directories or links; is a disk not mounted?".to_owned()));
     }
     Ok(Version { manifest, files: files.files.len() as u32, total_bytes, ..Version::default() })
 }
