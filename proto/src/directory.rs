@@ -10,6 +10,9 @@ use crate::model::blob::FileKind;
 pub const ORDER_FILE: &str = ".fnode.order";
 /// An output with the permissions that a manifest cannot hold, by path, as JSON.
 pub const MODES_FILE: &str = ".fnode.modes";
+/// An output with the paths, as JSON, that the job has written although its other outputs do not show that. A script
+/// that was started by hand has its whole directory as outputs, and so has a checkpoint directory up to release 0.6.0.
+pub const WRITTEN_FILE: &str = ".fnode.written";
 /// Marks a folder that a fetch has made. Bundles leave it out.
 pub const FETCHED_MARK: &str = ".fnode-fetched";
 
@@ -23,7 +26,7 @@ const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-re
 /// Whether a file only carries the permissions, the readers or the times of the others. Users get those, and never see the file.
 #[must_use]
 pub fn is_metadata_file(path: &str) -> bool {
-    path == MODES_FILE || path == ORDER_FILE || path == private::PRIVATE_FILE
+    path == MODES_FILE || path == ORDER_FILE || path == private::PRIVATE_FILE || path == WRITTEN_FILE
 }
 
 #[must_use]

@@ -29,7 +29,7 @@ pub struct FileList {
 
 impl FileList {
     /// An artifact has its name as its path. If a written file is in the way, it goes below `artifacts/`.
-    /// `is_saved` tells the paths of a checkpoint, which the outputs have as a whole, also with its submitted files.
+    /// `is_saved` tells the paths of a checkpoint that the outputs may have although the job has not written them.
     #[must_use]
     pub fn new(
         mut submitted: Manifest,

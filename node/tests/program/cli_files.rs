@@ -80,7 +80,7 @@ fn files_are_listed_and_fetched_on_another_node_before_and_after_the_end() {
         assert!(got.join("logs/empty").is_dir() && got.join("latest").is_symlink() && !got.join("train.py").exists());
         assert_ne!(got.join("logs.txt").metadata().unwrap().permissions().mode() & 0o100, 0);
         write(&got.join("logs/loss"), "old");
-        assert_eq!(alpha.json(&["job", "get", id, "train.py", "logs", "--to", state])["files"], 3);
+        assert_eq!(alpha.json(&["job", "get", id, "train.py", "logs", "--whole", "--to", state])["files"], 3);
         assert_eq!(
             [read(&alpha, &format!("{state}/train.py")), read(&alpha, &format!("{state}/latest"))],
             ["pass\n", "0.5\n"]

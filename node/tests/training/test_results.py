@@ -46,12 +46,12 @@ class OneNode(ResultsCase):
         self.assertEqual(
             texts(self.get(job)), {"best.pt": "saved", "artifacts/clash.txt": "saved", "clash.txt": "written"}
         )
-        self.ok("job", "get", job, "best.pt", "README", "--to", to := self.lab.base / "named")
+        self.ok("job", "get", job, "best.pt", "README", "--whole", "--to", to := self.lab.base / "named")
         self.assertEqual(texts(to), {"best.pt": "saved", "README": "a project"})
-        for name, maker, text in ("best.pt", job, "saved"), ("README", "", "a project"):
-            self.assertEqual(self.answer("model", "add", "m", "--from-job", job, name)["version"]["job"], maker)
-            self.ok("model", "get", "m", "--to", to := self.lab.base / f"model-{name}")
-            self.assertEqual(texts(to), {name: text})
+        self.assertEqual(self.answer("model", "add", "m", "--from-job", job, "best.pt")["version"]["job"], job)
+        self.ok("model", "get", "m", "--to", to := self.lab.base / "model")
+        self.assertEqual(texts(to), {"best.pt": "saved"})
+        self.assertIn("has not written it", self.fnode("model", "add", "m", "--from-job", job, "README").stderr)
 
     def test_a_running_job_has_the_list_that_it_will_have(self):
         flag = self.lab.shared / "flag"

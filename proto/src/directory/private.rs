@@ -69,7 +69,9 @@ impl PrivateFiles {
     /// `files` without the private entries, and without their list.
     #[must_use]
     pub fn hide(&self, mut files: Manifest) -> Manifest {
-        files.files.retain(|file| file.path != PRIVATE_FILE && !self.contains(&file.path));
+        files
+            .files
+            .retain(|file| ![PRIVATE_FILE, super::WRITTEN_FILE].contains(&&*file.path) && !self.contains(&file.path));
         files.removed.retain(|path| !self.contains(path));
         files
     }

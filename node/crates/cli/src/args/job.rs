@@ -434,7 +434,7 @@ pub struct GetArgs {
     /// job in this project]
     #[arg(value_name = "JOB", default_value = NEWEST, hide_default_value = true)]
     pub(crate) job: String,
-    /// Files or directories to copy. They keep their paths [default: what the job created or changed, and its artifacts]
+    /// Files or directories that the job has written. They keep their paths [default: what the job created or changed, and its artifacts]
     #[arg(value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) paths: Vec<String>,
     /// Directory for the files. The submitted directory gets the job's changes, as with fnode run. Another one must be empty

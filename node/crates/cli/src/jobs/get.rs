@@ -15,12 +15,12 @@ use crate::args::GetArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
 use api::blob::{OutputFile, Outputs};
-use api::error::ErrorCode;
+use api::error::{ErrorBody, ErrorCode};
 use api::job::JobDetails;
 use client::error::CliError;
 use client::fetch::merge::Merge;
 use client::fetch::place::{Aside, check_free, file_error};
-use client::fetch::{Got, WantedFiles, bring_back, copy, fetch_to_node, outputs};
+use client::fetch::{Got, WantedFiles, apply_changes, changes, copy, fetch_to_node, outputs};
 use client::find_job::find_job;
 use client::report::clean;
 use client::report::counted;
@@ -59,7 +59,9 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
         return get_submitted(client, id, args, is_quiet).await.map(Some);
     }
     if let Some(merge) = merge_for(client, id, args).await? {
-        return bring_back(client, id, merge, is_quiet).await.map(Some);
+        let mut all = changes(client, id, is_quiet).await?;
+        all.files.retain(|file| !is_result_of_call(&file.path));
+        return apply_changes(client, all, merge, is_quiet).await.map(Some);
     }
     if args.paths.is_empty() {
         match outputs(client, id, wanted_files(args), is_quiet).await {
@@ -67,7 +69,8 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
             outputs => return get_stored(client, outputs?, args, is_quiet).await.map(Some),
         }
     }
-    let listed = list(client, id, &args.paths, args.paths.is_empty() && !args.whole).await?;
+    let listed = list(client, id, &args.paths, !args.whole).await?;
+    check_written(&listed, args)?;
     if let Some(attempt) = &listed.attempt {
         let dest = destination(&listed.job, args)?;
         let JobDetails { line, .. } = client.get(&format!("/jobs/{}", segment(id))).await?;
@@ -101,13 +104,35 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
     get_stored(client, outputs, args, is_quiet).await.map(Some)
 }
 
+/// Whether a call of an executor has stored its return value there. It is no file of the project.
+fn is_result_of_call(path: &str) -> bool {
+    path.strip_prefix("foundations_result")
+        .is_some_and(|rest| rest.strip_suffix(".pkl").is_some() && !rest.contains('/'))
+}
+
+/// Refuses a path at which the job has only submitted files. They may be the results of an earlier job.
+fn check_written(listed: &JobFiles, args: &GetArgs) -> Result<(), CliError> {
+    for path in &args.paths {
+        if !listed.files.iter().any(|entry| is_below(&entry.file, path)) {
+            let (job, yet) = (&listed.job, if listed.attempt.is_some() { " yet" } else { "" });
+            let hint = "for the files that it was submitted with, add --submitted";
+            return Err(CliError::Refused(ErrorBody::not_found(
+                format!("job {job} has not written {path}{yet}"),
+                hint,
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_below(file: &OutputFile, path: &str) -> bool {
+    let path = Path::new(path);
+    Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
+}
+
 async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
     destination(id, args)?;
     let mut sent = outputs(client, id, wanted_files(args), is_quiet).await?;
-    let is_below = |file: &OutputFile, path: &str| {
-        let path = Path::new(path);
-        Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
-    };
     if let Some(path) = args.paths.iter().find(|path| !sent.files.iter().any(|file| is_below(file, path))) {
         return Err(CliError::usage(format!("job {id} was submitted without {path}"), "name no PATH to get all files"));
     }

@@ -31,9 +31,9 @@ impl Modes {
         if args.submitted || args.whole || !args.paths.is_empty() {
             all = Self::of_private_files(client, &format!("/jobs/{job}/bundle/{PRIVATE_FILE}")).await?;
         }
+        // The outputs of a script that was started by hand have such a list.
+        all.0.extend(Self::of_private_files(client, &format!("/jobs/{job}/files/{PRIVATE_FILE}")).await?.0);
         if !args.submitted {
-            // The outputs of a script that was started by hand have such a list.
-            all.0.extend(Self::of_private_files(client, &format!("/jobs/{job}/files/{PRIVATE_FILE}")).await?.0);
             all.0.extend(Self::of_results(client, outputs, args).await?.0);
         }
         Ok(all)

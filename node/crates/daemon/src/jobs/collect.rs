@@ -32,7 +32,7 @@ use crate::jobs::checkpoints::listing::has_git_credentials;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::checkpoints::{earlier, has_own_files, parts};
 use crate::jobs::results::early::EarlyResults;
-use crate::jobs::results::{edge, log_times};
+use crate::jobs::results::{edge, log_times, written};
 use crate::jobs::tracks::tracking;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::small_outputs;
@@ -122,6 +122,7 @@ pub(super) fn store_files(
     let left = if result.started_unix_ms > 0 { &earlier::inherited(run, left, &of_all_ranks) } else { left };
     let (mut manifest, incomplete) = save.add_to(run, merged(left, &of_all_ranks), is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&run.context.home, run), "");
+    let manifest = written::with_repeated_saves(run, manifest)?;
     let manifest = edge::with_modes(run, manifest, &made, &modes)?;
     let manifest = edge::with_private_files(run, manifest)?;
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();

@@ -34,6 +34,7 @@ use api::blob::{
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
 use daemon::NodeHandle;
+use daemon::jobs::results::written;
 use daemon::spawn;
 
 /// Maximum number of unread progress events.
@@ -166,8 +167,13 @@ pub(crate) async fn outputs(
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
-        let layer =
-            visible(&node, &spec, *bundle, node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?).await?;
+        let mut layer = node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
+        let listed = written::listed(node.replication(), node.blobs(), &layer).await?;
+        layer = visible(&node, &spec, *bundle, layer).await?;
+        if spec.external_process.is_some() && (query.whole == 0 || query.submitted > 0) {
+            let (found, written) = written::of_script(layer, listed.as_ref());
+            layer = if query.submitted > 0 { found } else { written };
+        }
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
@@ -342,10 +348,13 @@ async fn fetch_artifacts(
 
 async fn submitted(node: &NodeHandle, id: &str) -> Result<StoredJobFiles, ApiError> {
     let job = job_id(node, id).await?;
-    let (group, _) = job_records(node, job).await?;
+    let (group, record) = job_records(node, job).await?;
     let missing = || ErrorBody::not_found(format!("job {job} was submitted without files"), "leave out --submitted");
     let spec = spec_of(job, &group)?;
-    let bundles = vec![spec.bundle.ok_or_else(missing)?];
+    // The outputs of a script that was started by hand also have the files that it has found.
+    let bundle =
+        if spec.external_process.is_some() { results(node, &group, record.as_ref()).await? } else { spec.bundle };
+    let bundles = vec![bundle.ok_or_else(missing)?];
     Ok(StoredJobFiles { job, spec, bundles, results: None })
 }
 

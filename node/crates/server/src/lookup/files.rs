@@ -1,10 +1,12 @@
 //! Reads the one list of the files of a job. `proto::results` has its rules.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use blobs::FetchProgress;
-use daemon::jobs::results::reported;
+use daemon::jobs::results::{reported, written};
 use daemon::{NodeError, NodeHandle};
+use proto::directory::WRITTEN_FILE;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::history::record::{GroupRecord, JobRecord};
 use proto::model::blob::FileKind;
@@ -36,13 +38,10 @@ impl StoredFiles {
         Ok(Self { job, submitted: spec.bundle, outputs, record: Box::new(record.unwrap_or_default()), spec })
     }
 
-    /// Whether the outputs may have unchanged submitted files, as a part of a checkpoint.
+    /// Whether the outputs may have unchanged submitted files, as a part of a checkpoint. Those that the job has reused
+    /// are not its files.
     fn has_saves(&self) -> bool {
-        self.spec.options.checkpoint.is_some()
-    }
-
-    fn is_saved(&self, path: &str) -> bool {
-        self.has_saves() && self.spec.options.is_saved(path)
+        self.spec.options.checkpoint.is_some() && proto::reuse::origin(&self.record).is_none()
     }
 
     /// A list that may lack the submitted files, which can be many.
@@ -76,23 +75,43 @@ impl StoredFiles {
         if self.spec.external_process.is_some() && owner != user && !left.is_empty() {
             return Err(private::refusal());
         }
-        let written = if owner == user { outputs } else { left.hide(outputs) };
+        let listed = written::listed(node.replication(), node.blobs(), &outputs).await?;
+        let outputs = if owner == user { outputs } else { left.hide(outputs) };
         kept.paths.extend(left.paths);
-        Ok((self.list_of(node, submitted, written).await, kept))
+        Ok((self.join(submitted, outputs, listed, self.artifacts(node).await), kept))
     }
 
     async fn list_with(&self, node: &NodeHandle, submitted: Manifest) -> Result<FileList, NodeError> {
-        let written = private::outputs(node, &self.spec, self.manifest(node, self.outputs).await?).await?;
-        Ok(self.list_of(node, submitted, written).await)
+        let outputs = self.manifest(node, self.outputs).await?;
+        let listed = written::listed(node.replication(), node.blobs(), &outputs).await?;
+        let outputs = private::outputs(node, &self.spec, outputs).await?;
+        Ok(self.join(submitted, outputs, listed, self.artifacts(node).await))
     }
 
-    async fn list_of(&self, node: &NodeHandle, submitted: Manifest, written: Manifest) -> FileList {
+    async fn artifacts(&self, node: &NodeHandle) -> Vec<(String, ContentId, u64)> {
         // They may be on other nodes than the outputs, which are still useful.
-        let artifacts = node.jobs().artifacts(&self.record).await.unwrap_or_else(|error| {
+        node.jobs().artifacts(&self.record).await.unwrap_or_else(|error| {
             rights::tell_caller(format!("artifacts of job {} may be missing: {error}", self.job));
             Vec::new()
-        });
-        FileList::new(submitted, written, artifacts, |path| self.is_saved(path))
+        })
+    }
+
+    /// `listed` is the result of [`written::listed`].
+    fn join(
+        &self,
+        submitted: Manifest,
+        outputs: Manifest,
+        listed: Option<BTreeSet<String>>,
+        artifacts: Vec<(String, ContentId, u64)>,
+    ) -> FileList {
+        if self.spec.external_process.is_some() {
+            let (found, written) = written::of_script(outputs, listed.as_ref());
+            return FileList::new(found, written, artifacts, |_| false);
+        }
+        let (listed, has_saves) = (listed.unwrap_or_default(), self.has_saves());
+        FileList::new(submitted, outputs, artifacts, |path| {
+            has_saves && self.spec.options.is_saved(path) && !listed.contains(path)
+        })
     }
 
     /// The list for a search through many jobs, which must not restore archives. Submitted files are left out unless
@@ -102,9 +121,10 @@ impl StoredFiles {
             Some(outputs) => node.replication().fetch_manifest(outputs.manifest).await?,
             None => Manifest::default(),
         };
+        let listed = written::listed(node.replication(), node.blobs(), &outputs).await?;
         let outputs = private::outputs(node, &self.spec, outputs).await?;
         let submitted = self.submitted_if(node, with_submitted).await;
-        Ok(FileList::new(submitted, outputs, node.jobs().artifacts(&self.record).await?, |path| self.is_saved(path)))
+        Ok(self.join(submitted, outputs, listed, node.jobs().artifacts(&self.record).await?))
     }
 
     /// Empty if they are not wanted, or gone. The results of a job may be kept for longer.
@@ -138,8 +158,9 @@ impl StoredFiles {
         let Some(bundle) = bundle else { return Ok(Manifest::default()) };
         let read = async {
             let files = node.replication().fetch_manifest(bundle.manifest).await?;
-            let list = files.get(PRIVATE_FILE).filter(|_| Some(bundle) == self.outputs);
-            let list = Manifest { files: Vec::from_iter(list.cloned()), removed: Vec::new() };
+            let lists = [PRIVATE_FILE, WRITTEN_FILE].into_iter().filter(|_| Some(bundle) == self.outputs);
+            let list =
+                Manifest { files: lists.filter_map(|path| files.get(path).cloned()).collect(), removed: Vec::new() };
             if !list.files.is_empty() {
                 node.replication().fetch_blobs(&Vec::from_iter(list.contents()), |_| {}).await?;
             }

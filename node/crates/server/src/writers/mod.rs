@@ -5,9 +5,11 @@
 mod file;
 mod index;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use api::error::ErrorBody;
+use api::job::origin::WritersRequest;
 use daemon::NodeError;
 use proto::model::blob::FileKind;
 use proto::results::{FileList, FileRole, content, is_same_file};
@@ -26,6 +28,8 @@ pub(crate) use index::{IndexCoverage, WriterIndex};
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 /// Maximum number of jobs whose lists one search reads.
 const LISTS_MAX: usize = 300;
+/// Maximum number of writers of one file that a search looks at.
+pub(crate) const WRITERS_MAX: usize = 5;
 
 /// A file whose writer is searched.
 pub(crate) struct SoughtFile {
@@ -53,6 +57,13 @@ pub(crate) struct FoundWriter {
     pub(crate) path: String,
     pub(crate) role: FileRole,
     pub(crate) was_submitted: bool,
+    /// A script that was started by hand counts as the writer of whatever has changed while it ran, also of an edit.
+    pub(crate) is_by_hand: bool,
+}
+
+/// The steps that a step needs directly.
+pub(crate) fn needs_of(spec: &GroupSpec) -> Vec<JobId> {
+    api::submit::Choices::of(&spec.env).needs.iter().filter_map(|id| id.parse().ok()).collect()
 }
 
 impl SoughtFile {
@@ -102,6 +113,8 @@ impl WriterIndex {
             }
             let Some(list) = self.readable_list(job).await? else { continue };
             lists += 1;
+            let submitted = self.node.group(job.group)?.and_then(|group| group.submitted);
+            let is_by_hand = submitted.is_some_and(|it| it.spec.external_process.is_some());
             let originals: BTreeSet<&str> = list.originals().map(|(path, ..)| path).collect();
             let own = list.own();
             let sized = own.files.iter().filter_map(|file| match file.kind {
@@ -118,7 +131,7 @@ impl WriterIndex {
                 let Some(&(_, is_copy, _, path)) = same else { continue };
                 let was_submitted =
                     is_copy || list.submitted().get(path).and_then(proto::results::content) == Some(*content);
-                let writer = FoundWriter { job, path: path.into(), role: list.role(path), was_submitted };
+                let writer = FoundWriter { job, path: path.into(), role: list.role(path), was_submitted, is_by_hand };
                 if is_copy { &mut copiers[at] } else { &mut found[at] }.push(writer);
             }
         }
@@ -129,12 +142,33 @@ impl WriterIndex {
         Ok(found)
     }
 
+    /// For each path, a job that a node has started and that has made this content, if possible at that path.
+    pub(crate) async fn originals(&self, request: WritersRequest) -> Result<BTreeMap<String, String>, ApiError> {
+        let mut sought = Vec::new();
+        for (path, text) in &request.files {
+            let invalid =
+                |_| ErrorBody::bad_input(format!("{text:?} is not a content id"), "give 64 lowercase hex digits");
+            sought.push(SoughtFile { content: text.parse().map_err(invalid)?, path: Some(path.clone()) });
+        }
+        self.update_briefly(false).await;
+        let preferred = WriterPreference { project: request.project, ..WriterPreference::default() };
+        let found = self.writers(&sought, WRITERS_MAX, &preferred).await?;
+        let mut jobs = BTreeMap::new();
+        for (path, writers) in request.files.into_keys().zip(found) {
+            let made = writers.iter().filter(|writer| !writer.was_submitted && !writer.is_by_hand);
+            if let Some(writer) = made.min_by_key(|writer| writer.path != path) {
+                jobs.insert(path, writer.job.to_string());
+            }
+        }
+        Ok(jobs)
+    }
+
     /// Which preferences the jobs meet that share a file with another one. Only the newest are read.
     async fn ranks(
         &self,
         candidates: &[(JobId, file::ShortHash)],
         preferred: WriterPreference,
-    ) -> Result<BTreeMap<JobId, [bool; 3]>, ApiError> {
+    ) -> Result<BTreeMap<JobId, [bool; 4]>, ApiError> {
         let mut counts = BTreeMap::<file::ShortHash, usize>::new();
         candidates.iter().for_each(|(_, hash)| *counts.entry(*hash).or_default() += 1);
         let is_earlier = |job: &JobId| preferred.before.is_none_or(|before| job.group < before);
@@ -148,8 +182,10 @@ impl WriterIndex {
                 let group = if at < LISTS_MAX { node.group(job.group)? } else { None };
                 let spec = group.and_then(|it| it.submitted).map(|it| it.spec);
                 let is_of_project = spec.as_ref().is_some_and(|it| it.project == preferred.project);
+                // A launcher that was started by hand fetches the results of its jobs.
+                let is_of_node = spec.as_ref().is_some_and(|it| it.external_process.is_none());
                 let is_of_user = !preferred.user.is_empty() && spec.is_some_and(|it| it.user == preferred.user);
-                ranks.insert(job, [is_named, is_of_project, is_of_user]);
+                ranks.insert(job, [is_named, is_of_project, is_of_user, is_of_node]);
             }
             Ok::<_, NodeError>(ranks)
         })
@@ -183,8 +219,8 @@ impl WriterIndex {
         Ok(found)
     }
 
-    /// The job of the same project from which a job with this `spec` got the largest of these files, as an input or among
-    /// its submitted files. `None` if the job has written that file itself.
+    /// The job of the same project from which a job with this `spec` got the largest of these files, as an input, from an
+    /// earlier step, or among its submitted files. `None` if the job has written that file itself.
     pub(crate) async fn source_of(&self, spec: &GroupSpec, files: &Manifest) -> Result<Option<JobId>, ApiError> {
         let Some((largest, 1..)) = files.contents().max_by_key(|&(_, size)| size) else { return Ok(None) };
         let is_among = |files: &Manifest| files.contents().any(|(content, _)| content == largest);
@@ -194,6 +230,16 @@ impl WriterIndex {
         }
         sources.sort_unstable();
         sources.dedup();
+        let mut steps = VecDeque::from(needs_of(spec));
+        let mut seen = BTreeSet::new();
+        while let Some(step) = steps.pop_front() {
+            if seen.insert(step) {
+                sources.extend(self.with_best_trial(step).await?);
+                steps.extend(
+                    self.node.group(step.group)?.and_then(|it| it.submitted).iter().flat_map(|it| needs_of(&it.spec)),
+                );
+            }
+        }
         for source in sources {
             if self.is_in_project(source, &spec.project)?
                 && self.readable_list(source).await?.is_some_and(|list| is_among(&list.own()))

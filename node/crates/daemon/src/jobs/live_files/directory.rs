@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -29,8 +29,6 @@ const REPLY_BYTES: usize = 128 << 10;
 const REPLY_VISITS: usize = 1_000;
 /// The recorded start of a process is less than this away from the real one.
 const START_ERROR_MS: u64 = 500;
-/// Maximum size of a submitted file that is hashed to see whether the job has changed it.
-const HASHED_BYTES_MAX: u64 = 16 << 20;
 
 impl From<io::Error> for LiveFileProblem {
     fn from(error: io::Error) -> Self {
@@ -229,9 +227,9 @@ impl LiveListing {
         if changed_unix_ms(meta) > self.started_unix_ms.saturating_add(START_ERROR_MS) {
             return false;
         }
-        let hash =
-            |file: File| blake3::Hasher::new().update_reader(file.take(HASHED_BYTES_MAX)).map(|it| it.finalize());
-        to_unix_ms(meta.mtime(), meta.mtime_nsec()).saturating_add(START_ERROR_MS) < self.started_unix_ms
+        // A write sets both times. The time that the file was submitted with can be any other.
+        let hash = |file: File| blake3::Hasher::new().update_reader(file).map(|it| it.finalize());
+        to_unix_ms(meta.mtime(), meta.mtime_nsec()).abs_diff(self.started_unix_ms) > START_ERROR_MS
             || self.directory.read(path).and_then(hash).is_ok_and(|hash| hash == content.0)
     }
 }

@@ -10,5 +10,6 @@ pub(crate) mod logs;
 pub mod reported;
 pub(crate) mod runtime_info;
 pub(crate) mod traceback;
+pub mod written;
 
 pub use crate::jobs::tracks::tracking;

@@ -28,7 +28,9 @@ use exec::process;
 use exec::protocol::ProcessId;
 use local::selection::shared;
 use metrics::last_exit;
+use proto::directory::WRITTEN_FILE;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles, may_be_edited_credential};
+use proto::model::blob::os_path;
 use proto::model::codec;
 
 /// Name of the script's pipe. It is beside its track file.
@@ -162,11 +164,25 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
             directory.display()
         );
     }
+    std::fs::write(job_dir.join(WRITTEN_FILE), codec::to_text(&changed_since(directory, &archived, started_ns)))?;
     match private_files(directory, &mut archived, started_ns)? {
         Some(list) => std::fs::write(list_file, codec::to_text(&list))?,
         None => std::fs::remove_file(list_file)?,
     }
     Ok(())
+}
+
+/// The paths that the script has written. The others are its submitted files. Unlike the time of the last write, that of
+/// the last change also shows a file that was moved or unpacked.
+fn changed_since<'a>(directory: &Path, archived: &'a Archived, started_ns: i64) -> Vec<&'a str> {
+    let mut changed = Vec::new();
+    for (path, _) in &archived.entries {
+        let meta = directory.join(os_path(path)).symlink_metadata();
+        if !meta.is_ok_and(|meta| job_files::Stamp::of(&meta).ctime_ns < started_ns) {
+            changed.push(path.as_str());
+        }
+    }
+    changed
 }
 
 /// What the script has written is a result, and as readable as that of any job.

@@ -157,7 +157,8 @@ impl FileDifferences {
         index.update_briefly(false).await;
         let writers = index.writers(&sought, 1, &WriterPreference::default()).await?;
         let chosen = |has_writer: bool| -> BTreeSet<String> {
-            let chosen = names.iter().zip(&writers).filter(|(_, writers)| writers.is_empty() != has_writer);
+            let chosen =
+                names.iter().zip(&writers).filter(|(_, writers)| writers.iter().any(|it| !it.is_by_hand) == has_writer);
             chosen.map(|(name, _)| (*name).clone()).collect()
         };
         let mut own = BTreeSet::new();

@@ -20,13 +20,12 @@ use crate::handlers::blobs::content_id;
 use crate::lookup::{job_id, job_records};
 use crate::routes::{Right, Route};
 use crate::versions::describe::{history_of, readable_job};
-use crate::writers::{IndexCoverage, SoughtFile, WriterIndex, WriterPreference};
+use crate::writers::{IndexCoverage, SoughtFile, WRITERS_MAX, WriterIndex, WriterPreference};
 
 /// Time after which the answer says that the search goes on.
 const WAIT: Duration = Duration::from_secs(3);
 /// Maximum size of a list of files. It has room for about 400,000.
 const REQUEST_MAX: usize = 64 << 20;
-const WRITERS_MAX: usize = 5;
 /// Maximum number of jobs in a chain.
 const JOBS_MAX: usize = 20;
 /// A directory may have the results of hundreds of runs. Only so many of these jobs are sources of one job.
@@ -94,21 +93,7 @@ pub(crate) async fn of_files(
     index: WriterIndex,
     ValidJson(request): ValidJson<WritersRequest>,
 ) -> ApiResult<WritersResponse> {
-    let mut sought = Vec::new();
-    for (path, content) in &request.files {
-        sought.push(SoughtFile { content: content_id(content)?, path: Some(path.clone()) });
-    }
-    index.update_briefly(false).await;
-    let preferred = WriterPreference { project: request.project, ..WriterPreference::default() };
-    let found = index.writers(&sought, WRITERS_MAX, &preferred).await?;
-    let mut jobs = BTreeMap::new();
-    for (path, writers) in request.files.into_keys().zip(found) {
-        let made = writers.iter().filter(|writer| !writer.was_submitted);
-        if let Some(writer) = made.min_by_key(|writer| writer.path != path) {
-            jobs.insert(path, writer.job.to_string());
-        }
-    }
-    Ok(Json(WritersResponse { jobs }))
+    Ok(Json(WritersResponse { jobs: index.originals(request).await? }))
 }
 
 async fn of_job(node: NodeHandle, index: WriterIndex, Path(id): Path<String>) -> ApiResult<OriginChain> {
@@ -252,6 +237,11 @@ fn with_declared_sources(
     for (maker, input) in proto::pipeline::job_inputs(&submitted.spec) {
         let name = if input.is_in_place() && !input.pattern.is_empty() { input.pattern } else { input.path };
         declared.push((maker, OriginSourceKind::Input, name));
+    }
+    for step in crate::writers::needs_of(&submitted.spec) {
+        if declared.iter().all(|(maker, ..)| *maker != step) {
+            declared.push((step, OriginSourceKind::Input, ".".to_owned()));
+        }
     }
     let resumed = submitted.spec.options.resume.as_ref();
     declared.extend(resumed.map(|resume| (resume.job, OriginSourceKind::Checkpoint, String::new())));
