@@ -113,21 +113,13 @@ class Paths(ContinuingCase):
                 self.result(self.resume(job, "--fresh")), {"saves/last.pt": "1\nbest\n", "best.pt": "best\n"}
             )
 
-    def test_a_submitted_save_is_named_and_stays_removed(self):
+    def test_a_submitted_save_stays_removed(self):
         self.start("a")
         self.write("old/1.pt", "1")
-        self.write("empty/.gitkeep", "")
-        for path in ("old", "old/1.pt", ".", "empty", "new.pt"):
-            said = self.fnode("submit", "--checkpoint", path, "--", "true").stderr
-            self.assertEqual("already has a checkpoint (old/1.pt)" in said, path not in ("empty", "new.pt"), said)
-        job = self.submit(
-            "[ $FNODE_ATTEMPT = 3 ] && exec ls old; mv old/* old/after-$FNODE_ATTEMPT; exit 1",
-            "--checkpoint",
-            ".",
-            "--retries",
-            "2",
-        )
-        self.assertEqual((self.result(job), self.lines(job)), ({"old/after-2": "1"}, ["after-2"]))
+        script = "[ $FNODE_ATTEMPT = 3 ] && exec ls old; mv old/* old/after-$FNODE_ATTEMPT; exit 1"
+        for path in ".", "old":
+            job = self.submit(script, "--checkpoint", path, "--retries", "2")
+            self.assertEqual((self.result(job), self.lines(job)), ({"old/after-2": "1"}, ["after-2"]))
 
 
 @pytest.mark.thorough

@@ -1,5 +1,5 @@
-//! What `--checkpoint` names. One directory is stored whole. For `.`, a file or several paths, the checkpoint directory
-//! is that of the job, and a checkpoint has the files that the job has written at these paths.
+//! What `--checkpoint` names. A checkpoint has the files that the job has written at these paths. For `.`, a file or
+//! several paths, the checkpoint directory is that of the job.
 
 use super::files::is_of_node;
 use crate::model::blob::{FileKind, Manifest};
@@ -8,22 +8,13 @@ use crate::version::is_within;
 
 /// The directory of the job.
 pub const WHOLE: &str = ".";
-/// Among all files of a project, these look like saves.
-const SAVE_ENDINGS: [&str; 7] = [".pt", ".pth", ".pth.tar", ".ckpt", ".safetensors", ".keras", ".distcp"];
 
-/// Other endings of files. Any other name is a directory, as in earlier releases, such as `whisper-small.en`.
-const FILE_ENDINGS: &str = ".bin .csv .db .gz .h5 .hdf5 .joblib .json .jsonl .log .msgpack .npy .npz .onnx \
-    .parquet .pickle .pkl .sqlite .tar .txt .yaml .yml .zip";
+/// The endings of files. Any other name is a directory, as in earlier releases, such as `whisper-small.en`.
+const FILE_ENDINGS: &str = ".bin .ckpt .csv .db .distcp .gz .h5 .hdf5 .joblib .json .jsonl .keras .log .msgpack .npy \
+    .npz .onnx .parquet .pickle .pkl .pt .pth .safetensors .sqlite .tar .txt .yaml .yml .zip";
 
 fn looks_like_file(path: &str) -> bool {
-    SAVE_ENDINGS.into_iter().chain(FILE_ENDINGS.split(' ')).any(|ending| path.ends_with(ending))
-}
-
-/// Whether a file is probably a save of a training.
-#[must_use]
-pub fn looks_like_save(path: &str) -> bool {
-    SAVE_ENDINGS.into_iter().chain([".h5", ".msgpack"]).any(|ending| path.ends_with(ending))
-        || ["checkpoint", "ckpt"].iter().any(|word| path.contains(word))
+    FILE_ENDINGS.split(' ').any(|ending| path.ends_with(ending))
 }
 
 impl JobOptions {
@@ -72,16 +63,19 @@ impl JobOptions {
         self.is_saved(path) || self.saved_paths().any(|(saved, _)| is_within(saved, path))
     }
 
-    /// A submitted file from which the job may continue, although it is new.
+    /// Like [`Self::is_saved`], but `.` names no path, because it also has the code and the inputs of the job.
     #[must_use]
-    pub fn submitted_save<'a>(&self, submitted: &'a Manifest) -> Option<&'a str> {
-        let is_save = |path: &&str| {
-            self.saved_paths().any(|(saved, _)| match saved {
-                WHOLE => SAVE_ENDINGS.iter().any(|ending| path.ends_with(ending)),
-                _ => is_within(path, saved) && !path.contains("/.git"),
-            })
-        };
-        submitted.files.iter().filter(|it| it.kind != FileKind::EmptyDirectory).map(|it| &*it.path).find(is_save)
+    pub fn is_at_named_path(&self, path: &str) -> bool {
+        self.saved_paths().any(|(saved, _)| saved != WHOLE && is_within(path, saved))
+    }
+
+    /// Makes all files of the job a part of its checkpoints. The paths that were named stay so.
+    pub fn save_everything(&mut self) {
+        let mut paths = vec![WHOLE.to_owned()];
+        for (path, is_directory) in self.saved_paths().filter(|(path, _)| *path != WHOLE) {
+            paths.push(if is_directory { format!("{path}/") } else { path.to_owned() });
+        }
+        (self.checkpoint, self.checkpoint_paths) = (Some(WHOLE.to_owned()), Some(paths));
     }
 }
 
@@ -113,13 +107,10 @@ mod tests {
     }
 
     #[test]
-    fn a_save_among_the_submitted_files_is_found() {
-        let submitted = crate::test_support::files_at(&["main.py", "out/.gitkeep", "out/state", "weights.pt"]);
-        assert_eq!(
-            ["out", ".", "other"].map(|given| options(given).submitted_save(&submitted)),
-            [Some("out/state"), Some("weights.pt"), None]
-        );
-        assert_eq!(["model.h5", "ckpt/state", "main.py"].map(looks_like_save), [true, true, false]);
+    fn a_path_stays_named_when_everything_is_saved() {
+        let mut all = options("out");
+        all.save_everything();
+        assert!(all.is_saved("main.py") && all.is_at_named_path("out/state") && !all.is_at_named_path("main.py"));
         assert_eq!(
             ["out", "out/saves/1", "other"].map(|path| options("out/saves").leads_to_saves(path)),
             [true, true, false]

@@ -1,161 +1,112 @@
 //! The rule for earlier results among the files of a job. The command line applies it, and a node does that for laptops.
 //!
-//! After `fnode run --checkpoint outputs`, the directory has the save of that run. A single job gets it, as it would by
-//! hand. The trials of a sweep and the jobs of an array start without it, or they would all continue the same run.
+//! After `fnode run python train.py`, the directory has what `train.py` wrote. A single job gets it, as it would by hand.
+//! The trials of a sweep of `train.py` start without it, or they would all continue the same run. They still get what
+//! `prepare.py` wrote.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
+use api::error::ErrorBody;
 use api::submit::SubmitRequest;
-use proto::Manifest;
-use proto::checkpoint::paths::{WHOLE, looks_like_save};
-use proto::model::blob::FileKind;
+use proto::checkpoint::paths::WHOLE;
 use proto::model::job_options::JobOptions;
 use proto::version::is_within;
+use proto::{Manifest, ManifestFile};
 
 use crate::selection::words;
+
+const SCRIPT_ENDINGS: [&str; 10] = ["py", "ipynb", "sh", "bash", "sbatch", "slurm", "R", "r", "jl", "m"];
 
 /// What fetches have put into a directory, and nobody has changed since.
 #[derive(Default)]
 pub struct FetchedResults {
     /// The job from which each path has come.
     pub files: BTreeMap<String, String>,
-    /// The options of these jobs. They show which of the files are checkpoints.
-    pub options: BTreeMap<String, JobOptions>,
+    /// The programs of these jobs. A job that was deleted has none.
+    pub programs: BTreeMap<String, Program>,
 }
 
-/// Returns the test whether a path has the name of a checkpoint, or lies where the job saves its own.
-pub fn may_be_save(job: &SubmitRequest, files: &Manifest) -> impl Fn(&str) -> bool + use<> {
-    let options = options_of(job, files);
-    move |path| looks_like_save(path) || (!saves_everything(&options) && place_of(&options, path).is_some())
-}
+/// What a command runs, whatever its arguments are: `train.py` for `torchrun --nproc-per-node 2 train.py --lr 0.1`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Program(BTreeSet<String>);
 
-/// The content of the `files` that may be checkpoints, and that no record knows as `fetched`. The directory may be a
-/// copy, or another program has fetched them. Before many jobs get them, the node searches the jobs that wrote them.
-#[must_use]
-pub fn of_unknown_origin(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> BTreeMap<String, String> {
-    let may_be_save = may_be_save(job, files);
-    let mut unknown = BTreeMap::new();
-    for file in files.files.iter().filter(|file| !fetched.files.contains_key(&file.path)) {
-        if let FileKind::File { content, .. } = file.kind
-            && may_be_save(&file.path)
-        {
-            unknown.insert(file.path.clone(), content.to_string());
-        }
-    }
-    unknown
-}
-
-/// Applies the rule to the `files` of one job, or of the many jobs of an array or a sweep. Returns the warnings.
-pub fn apply(job: &SubmitRequest, is_many: bool, files: &mut Manifest, fetched: &FetchedResults) -> Vec<String> {
-    let mut all = if is_many { leave_out(job, files, fetched) } else { Vec::new() };
-    all.extend(warnings(job, files, fetched));
-    if !is_many && options_of(job, files).submitted_save(files).is_none() {
-        all.extend(save_of_other_job(job, files, fetched));
-    }
-    all
-}
-
-/// Warns if a job that continues an earlier one has a save among its `files` that its user has made or changed.
-#[must_use]
-pub fn hidden_by_resume(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Option<String> {
-    let options = options_of(job, files);
-    let mut own = files.clone();
-    own.files.retain(|file| !fetched.files.contains_key(&file.path));
-    let path = options.submitted_save(&own)?;
-    let place = place_of(&options, path)?;
-    Some(format!(
-        "the job continues the earlier job's checkpoint instead of your {path}, and a fetch of its results can replace \
-         that file; to continue yours, leave out --resume, and to keep it, add --files '!/{place}'"
-    ))
-}
-
-/// A program may continue a save although its job has no `--checkpoint`. The job that wrote the file shows what it is.
-fn save_of_other_job(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Option<String> {
-    let is_sent = |path: &str| files.get(path).is_some_and(|file| matches!(file.kind, FileKind::File { .. }));
-    let mut saves = Vec::new();
-    for (path, origin) in fetched.files.iter().filter(|(path, _)| is_sent(path)) {
-        let Some(options) = fetched.options.get(origin) else { continue };
-        let place = place_of(options, path).filter(|_| !saves_everything(options) || looks_like_save(path));
-        saves.extend(place.map(|place| (path, place, origin)));
-    }
-    // A user who names a checkpoint knows about it.
-    if saves.iter().any(|(path, place, _)| is_listed(job, path) || is_argument(job, path, place)) {
-        return None;
-    }
-    let (path, place, origin) = saves.first()?;
-    Some(save_warning(path, place, Some(origin)))
-}
-
-fn save_warning(path: &str, place: &str, origin: Option<&String>) -> String {
-    let whose = origin.map(|job| format!(" of job {job}")).unwrap_or_default();
-    format!(
-        "the submitted directory already has a checkpoint ({path}){whose}, from which the job may continue; to start \
-         without it, add --files '!/{place}'"
-    )
-}
-
-/// Takes the fetched checkpoints out of the `files` of an array or a sweep. Returns the warnings.
-fn leave_out(job: &SubmitRequest, files: &mut Manifest, fetched: &FetchedResults) -> Vec<String> {
-    let own = options_of(job, files);
-    let mut left_out = None;
-    let mut kept = None;
-    files.files.retain(|file| {
-        let path = file.path.as_str();
-        let Some(origin) = fetched.files.get(path).filter(|_| !is_listed(job, path)) else { return true };
-        let of_own = place_of(&own, path).filter(|_| !saves_everything(&own) || looks_like_save(path));
-        let of_origin = fetched.options.get(origin).and_then(|options| place_of(options, path));
-        if let Some(place) = of_own.or(of_origin.filter(|place| !is_argument(job, path, place))) {
-            // If the command names a file, its jobs need that one, and no other save.
-            if is_argument(job, path, path) {
-                left_out = Some((path.to_owned(), origin));
+impl Program {
+    /// `chdir` is where the command starts.
+    #[must_use]
+    pub fn of(command: &[String], chdir: Option<&str>) -> Self {
+        let inline = command.iter().position(|word| is_inline_option(word)).and_then(|at| command.get(at + 1));
+        let mut scripts = scripts_of(command.iter().filter(|word| Some(*word) != inline).map(String::as_str));
+        // Behind a script, `-c` is one of its own options.
+        if let Some(text) = inline.filter(|_| scripts.is_empty()) {
+            for line in text.split(['&', ';', '|', '\n']) {
+                scripts.extend(scripts_of(words(line).filter(|word| !word.is_empty())));
             }
-            left_out.get_or_insert((place.to_owned(), origin));
-            return false;
         }
-        if of_origin.is_some() || looks_like_save(path) {
-            kept.get_or_insert((path.to_owned(), origin));
+        if !scripts.is_empty() {
+            return Self(scripts.iter().map(|script| resolve(chdir, script)).collect());
         }
-        true
-    });
-    let mut warnings = Vec::new();
-    if let Some((place, origin)) = left_out.filter(|_| !job.job_inputs.iter().any(|input| input.starts_with(".="))) {
-        warnings.push(format!(
-            "each job starts without the checkpoint in {place}, which was fetched from job {origin}; if they need it, \
-             add --input .={origin}:{place}"
-        ));
+        // The values that differ between runs of such a text are numbers and variables.
+        let text = inline.into_iter().flat_map(|text| words(text));
+        let fixed = text.filter(|word| !word.is_empty() && !word.contains(|c: char| c.is_ascii_digit() || c == '$'));
+        let name = command.first().and_then(|first| first.rsplit('/').next());
+        Self([Vec::from_iter(name.into_iter().chain(fixed)).join(" ")].into())
     }
-    if let Some((path, origin)) = kept {
-        warnings.push(format!(
-            "each job gets {path}, which was fetched from job {origin}; if they must not continue it as their \
-             checkpoint, name its directory with --checkpoint"
-        ));
+
+    #[must_use]
+    pub fn of_request(job: &SubmitRequest) -> Self {
+        Self::of(&job.command, job.chdir.as_deref())
     }
-    warnings
+
+    /// The two jobs may have been submitted with different directories, so the end of a path is enough.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        let mut pairs = self.0.iter().flat_map(|one| other.0.iter().map(move |other| (one, other)));
+        pairs.any(|(one, other)| Path::new(one).ends_with(other) || Path::new(other).ends_with(one))
+    }
 }
 
-/// Warns if a job finds files at its checkpoint paths, or if such a path may be meant as a file.
-#[must_use]
-pub fn warnings(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Vec<String> {
-    let options = options_of(job, files);
-    let mut warnings = Vec::from_iter(submitted_save(&options, files, fetched));
-    for (path, is_directory) in options.saved_paths() {
-        let ending = std::path::Path::new(path).extension();
-        let has_ending = ending.is_some_and(|it| it.as_encoded_bytes().iter().all(u8::is_ascii_alphabetic));
-        let has_slash = job.checkpoint.iter().chain(&job.more_checkpoints).all(|given| given != path);
-        if is_directory && has_ending && !has_slash {
-            warnings.push(format!("{path} is taken for a directory; if it is a file, use --checkpoint . instead"));
-        }
-    }
-    warnings
+/// As in `sh -ec TEXT` and `python -c TEXT`.
+fn is_inline_option(word: &str) -> bool {
+    word.strip_prefix('-').is_some_and(|flags| flags.len() <= 4 && flags.ends_with('c') && !flags.starts_with('-'))
 }
 
-/// Says whose save a job with these `options` finds among its `files`, and how it starts without that.
+/// The first script among the words of one command, or else its module. A later script is an argument, such as a
+/// configuration in Python. The modules of our package run the functions of a script, so both count for them.
+fn scripts_of<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let (mut module, mut previous) = (None, None);
+    for word in words {
+        let ending = Path::new(word).extension().and_then(|ending| ending.to_str());
+        let is_script = ending.is_some_and(|ending| SCRIPT_ENDINGS.contains(&ending)) && !word.contains('=');
+        if previous == Some("-m") && module.is_none() {
+            module = Some(format!("{}.py", word.replace('.', "/")));
+        } else if is_script {
+            let ours = module.filter(|module| module.starts_with("foundations/"));
+            return ours.into_iter().chain([word.to_owned()]).collect();
+        }
+        previous = Some(word);
+    }
+    Vec::from_iter(module)
+}
+
+/// A path of a command that starts in `chdir`, from the top of the job's directory.
+fn resolve(chdir: Option<&str>, path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in chdir.into_iter().chain([path]).flat_map(|path| path.split('/')) {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            name => parts.push(name),
+        }
+    }
+    parts.join("/")
+}
+
+/// The paths that the words of a command may mean, as `runs/a.pt` in `--init=runs/a.pt`.
 #[must_use]
-pub fn submitted_save(options: &JobOptions, files: &Manifest, fetched: &FetchedResults) -> Option<String> {
-    let path = options.submitted_save(files)?;
-    let place = place_of(options, path)?;
-    let origin = fetched.files.iter().find(|(other, _)| is_within(other, place));
-    Some(save_warning(path, place, origin.map(|(_, job)| job)))
+pub fn named_paths(command: &[String], chdir: Option<&str>) -> BTreeSet<String> {
+    let parts = command.iter().flat_map(|argument| words(argument).chain([argument.as_str()]));
+    parts.map(|word| resolve(chdir, word)).collect()
 }
 
 /// The node refuses a job whose options are invalid.
@@ -165,16 +116,26 @@ fn options_of(job: &SubmitRequest, files: &Manifest) -> JobOptions {
     options
 }
 
-fn saves_everything(options: &JobOptions) -> bool {
-    options.saved_paths().any(|(saved, _)| saved == WHOLE)
+/// Whether the rule needs to know which jobs have written the files of `job`.
+#[must_use]
+pub fn concerns(job: &SubmitRequest, is_many: bool) -> bool {
+    is_many || (!job.resume_args.is_empty() && job.checkpoint.iter().chain(&job.more_checkpoints).any(|it| it == WHOLE))
 }
 
-/// The checkpoint path that contains `path`. With `--checkpoint .`, it is the first name in `path`.
-fn place_of<'a>(options: &'a JobOptions, path: &'a str) -> Option<&'a str> {
-    if saves_everything(options) {
-        return path.split('/').next();
-    }
-    options.saved_paths().map(|(saved, _)| saved).find(|saved| is_within(path, saved))
+/// The content of the `files` whose writers the node must search: fetched ones whose job was not found, and those at the
+/// job's checkpoint paths that no record knows. The directory may be a copy, or another program has fetched them.
+#[must_use]
+pub fn of_unknown_origin(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> BTreeMap<String, String> {
+    let options = options_of(job, files);
+    contents(files.files.iter().filter(|file| match fetched.files.get(&file.path) {
+        Some(origin) => !fetched.programs.contains_key(origin),
+        None => options.is_saved(&file.path),
+    }))
+}
+
+/// The hash of each regular file, by path.
+pub fn contents<'a>(files: impl IntoIterator<Item = &'a ManifestFile>) -> BTreeMap<String, String> {
+    files.into_iter().filter_map(|file| Some((file.path.clone(), proto::results::content(file)?.to_string()))).collect()
 }
 
 /// Whether the user has asked for a file with `--files`.
@@ -182,14 +143,129 @@ fn is_listed(job: &SubmitRequest, path: &str) -> bool {
     job.files.iter().any(|listed| is_within(path, listed.trim_start_matches("./").trim_matches('/')))
 }
 
-/// Whether the command reads `path`, which lies in the `place` of a checkpoint. `evaluate.py outputs/final` reads that
-/// directory and perhaps the files beside it, but not `outputs/other/last.ckpt`. `train.py --output outputs` only says
-/// where it saves.
-fn is_argument(job: &SubmitRequest, path: &str, place: &str) -> bool {
-    let start = job.chdir.as_ref().map(|chdir| format!("{chdir}/")).unwrap_or_default();
-    job.command.iter().flat_map(|argument| words(argument)).any(|word| {
-        let named = format!("{start}{}", word.trim_start_matches("./").trim_end_matches('/'));
-        let is_beside = path.rsplit_once('/').is_some_and(|(dir, _)| is_within(&named, dir));
-        named == path || (is_within(&named, place) && named != place && (is_within(path, &named) || is_beside))
-    })
+/// The `fetched` files from which `job` could continue another run, each with its job: those that its own program has
+/// written, and those at its checkpoint paths. A file that the user has asked for is none of them.
+fn of_other_runs<'a>(job: &SubmitRequest, files: &Manifest, fetched: &'a FetchedResults) -> BTreeMap<&'a str, &'a str> {
+    let options = options_of(job, files);
+    let program = Program::of_request(job);
+    let named = named_paths(&job.command, job.chdir.as_deref());
+    let mut found = BTreeMap::new();
+    for (path, origin) in fetched.files.iter().filter(|(path, _)| files.get(path).is_some()) {
+        let is_own = fetched.programs.get(origin).is_some_and(|theirs| theirs.is_same(&program));
+        // `uv run train.py` may have written `uv.lock`, which chooses the packages.
+        let is_asked_for = named.contains(path) || is_listed(job, path) || path.rsplit('/').next() == Some("uv.lock");
+        if (is_own || options.is_at_named_path(path)) && !is_asked_for {
+            found.insert(path.as_str(), origin.as_str());
+        }
+    }
+    found
+}
+
+/// Applies the rule to the `files` of one job, or of the many jobs of an array or a sweep.
+///
+/// # Errors
+/// `--resume-args` could make a single job continue another run.
+pub fn apply(
+    job: &SubmitRequest,
+    is_many: bool,
+    files: &mut Manifest,
+    fetched: &FetchedResults,
+) -> Result<(), ErrorBody> {
+    if !is_many {
+        return if concerns(job, false) { check_resume_args(job, files, fetched) } else { Ok(()) };
+    }
+    let left_out = of_other_runs(job, files, fetched);
+    files.files.retain(|file| !left_out.contains_key(file.path.as_str()));
+    Ok(())
+}
+
+/// Checks a job with `--resume-args` whose checkpoint is its whole directory. The node can empty the paths that
+/// `--checkpoint` names before a job continues. Among all other files, it cannot tell a save from an input.
+///
+/// # Errors
+/// The job's program has written one of these other files in another run.
+pub fn check_resume_args(job: &SubmitRequest, files: &Manifest, fetched: &FetchedResults) -> Result<(), ErrorBody> {
+    let options = options_of(job, files);
+    let found = of_other_runs(job, files, fetched).into_iter().find(|(path, _)| !options.is_at_named_path(path));
+    let Some((path, origin)) = found else { return Ok(()) };
+    let top = path.split('/').next().unwrap_or(path);
+    Err(ErrorBody::bad_input(
+        format!("with --resume-args, the job could continue from {path}, which job {origin} has written"),
+        format!("add --files '!/{top}', or submit it with the path of its saves in --checkpoint"),
+    ))
+}
+
+/// Checks the new `files` of a job that continues one which was submitted with the `earlier` files.
+///
+/// # Errors
+/// The user has made or changed a file at a checkpoint path since then. The checkpoint would take its place.
+pub fn check_resumed(
+    job: &SubmitRequest,
+    files: &Manifest,
+    earlier: &Manifest,
+    fetched: &FetchedResults,
+) -> Result<(), ErrorBody> {
+    let options = options_of(job, files);
+    let own = files.files.iter().find(|file| {
+        let is_new = earlier.get(&file.path) != Some(file) && !fetched.files.contains_key(&file.path);
+        is_new && options.is_at_named_path(&file.path) && proto::results::content(file).is_some()
+    });
+    let Some(ManifestFile { path, .. }) = own else { return Ok(()) };
+    let place = options.saved_paths().map(|(saved, _)| saved).find(|saved| is_within(path, saved)).unwrap_or(path);
+    Err(ErrorBody::bad_input(
+        format!("the checkpoint of the earlier job would replace your {path}"),
+        format!("to continue yours, leave out --resume; to continue that job and keep yours, add --files '!/{place}'"),
+    ))
+}
+
+/// Warns if a path of `--checkpoint` that does not exist yet may be meant as a file.
+#[must_use]
+pub fn warnings(job: &SubmitRequest, files: &Manifest) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (path, is_directory) in options_of(job, files).saved_paths() {
+        let ending = Path::new(path).extension();
+        let has_ending = ending.is_some_and(|it| it.as_encoded_bytes().iter().all(u8::is_ascii_alphabetic));
+        let has_slash = job.checkpoint.iter().chain(&job.more_checkpoints).all(|given| given != path);
+        if is_directory && has_ending && !has_slash {
+            warnings.push(format!("{path} is taken for a directory; if it is a file, use --checkpoint . instead"));
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `|` separates the words.
+    fn program(command: &str, chdir: Option<&str>) -> Program {
+        Program::of(&Vec::from_iter(command.split('|').map(str::to_owned)), chdir)
+    }
+
+    #[test]
+    fn a_program_is_its_script_whatever_starts_it() {
+        let train = program("python3|src/train.py|--lr|0.1", None);
+        for same in [
+            "torchrun|--nproc-per-node|2|./src/train.py|${args}",
+            "python|-m|src.train",
+            "python|-m|torch.distributed.run|src/train.py",
+            "python|src/train.py|-c|other.py",
+            "sh|-ec|python prepare.py && python src/train.py",
+            "python|-m|foundations._executor|src/train.py",
+        ] {
+            assert!(program(same, None).is_same(&train), "{same}");
+        }
+        assert!(program("python|../train.py", Some("src/tools")).is_same(&train));
+        for other in ["python3|prepare.py|src/train.py", "python3|data/train.py", "python3|-c|print(1)", "make"] {
+            assert!(!program(other, None).is_same(&train), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_command_without_a_script_is_its_name_and_its_text() {
+        assert!(program("./train|0.1", None).is_same(&program("train|${rate}", None)));
+        let inline = program("sh|-c|echo 0.1 >> state", None);
+        assert!(inline.is_same(&program("sh|-c|echo ${rate} >> state", None)));
+        assert!(!inline.is_same(&program("sh|-c|cat state", None)));
+    }
 }

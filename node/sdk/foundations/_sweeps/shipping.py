@@ -16,7 +16,7 @@ from .._functions import EXACT_OPTION, FORMAT_OPTION, receiving
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Optional, Sequence
+    from typing import Any, Dict, List, Optional, Sequence
 
 # Contains the value in Base64, or the name of its file.
 _VARIABLE = "FOUNDATIONS_FUNCTION"
@@ -107,7 +107,32 @@ def receive(stream: Optional[int] = None) -> Any:
 
 
 def _request(task: Dict[str, Any], options: Sequence[str], values: Optional[Dict[str, Any]]) -> Dict[str, Any]:
-    from .. import _program
     from .._jobs.submit import submission
 
-    return _program.request("prepare", os.curdir, dict(submission(task, values), options=list(options)))
+    command = task.get("command", {}).get("command")
+    is_ours = isinstance(command, list) and command[1:2] == ["-m"] and command[2].startswith("foundations.")
+    if not is_ours:
+        return _prepared(submission(task, values), options)
+    return prepare_module(command, options, values)
+
+
+def prepare_module(command: List[str], options: Sequence[str], values: Optional[Dict[str, Any]]) -> Dict[str, Any]:
+    """Prepares jobs in which a module of this package runs the functions of the calling script.
+
+    The preparation learns that script from the command, and leaves out what it has written in earlier jobs.
+    """
+    from .._jobs.submit import submission
+
+    script = getattr(sys.modules["__main__"], "__file__", None) or ""
+    is_here = os.path.isfile(script) and os.path.abspath(script).startswith(os.path.join(os.getcwd(), ""))
+    added = [os.path.relpath(script).replace(os.sep, "/")] if is_here else []
+    job = _prepared(submission(command_task([*command, *added]), values), options)
+    if added and job["command"][-1:] == added:
+        job["command"].pop()
+    return job
+
+
+def _prepared(submission: Dict[str, Any], options: Sequence[str]) -> Dict[str, Any]:
+    from .. import _program
+
+    return _program.request("prepare", os.curdir, dict(submission, options=list(options)))

@@ -1,91 +1,88 @@
 //! Finds out which files of a directory were fetched from jobs, and applies the rule in [`local::saves`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use api::error::ErrorCode;
 use api::job::JobDetails;
 use api::job::origin::{WritersRequest, WritersResponse};
 use api::submit::SubmitRequest;
-use local::saves::{self, FetchedResults};
+use local::saves::{self, FetchedResults, Program};
 use proto::Manifest;
-use proto::model::job_options::JobOptions;
 
-use super::prepare::{Messages, WorkKind};
+use super::prepare::WorkKind;
+use crate::error::CliError;
 use crate::fetch::merge::fetched_among;
 use crate::{Client, segment};
 
-/// Maximum number of earlier jobs whose options are read for a warning. Each costs a request.
-const ASKED_MAX: usize = 20;
+/// The job was deleted, or belongs to another cluster or to a closed project. Or the record of fetches has only the start
+/// of its id, which the steps of a pipeline share.
+const UNKNOWN_JOB: [ErrorCode; 3] = [ErrorCode::NotFound, ErrorCode::Forbidden, ErrorCode::Ambiguous];
 
-/// Returns the warnings.
+/// Takes out of `files` what the work must not get.
 pub(super) async fn apply(
     client: &mut Client,
     dir: &Path,
     files: &mut Manifest,
     job: &SubmitRequest,
     work: WorkKind,
-) -> Vec<String> {
+) -> Result<(), CliError> {
     let is_many = work == WorkKind::Sweep || !job.array.is_empty();
-    let may_be_save = saves::may_be_save(job, files);
-    let fetched = fetched_among(dir, files, |path| is_many || may_be_save(path));
-    let fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
+    if work != WorkKind::Resumed && !saves::concerns(job, is_many) {
+        return Ok(());
+    }
+    let mut fetched = FetchedResults { files: fetched_among(dir, files, |_| true), ..FetchedResults::default() };
+    add_programs(client, &mut fetched).await?;
+    fetched.files.extend(writers(client, saves::of_unknown_origin(job, files, &fetched)).await?);
     if work == WorkKind::Resumed {
-        return Vec::from_iter(saves::hidden_by_resume(job, files, &fetched));
+        let earlier = super::stored::manifest(client, &job.bundle).await.unwrap_or_default();
+        return saves::check_resumed(job, files, &earlier, &fetched).map_err(CliError::Refused);
     }
-    apply_to(client, files, fetched, job, is_many).await
+    add_programs(client, &mut fetched).await?;
+    saves::apply(job, is_many, files, &fetched).map_err(CliError::Refused)
 }
 
-/// For earlier work that becomes an array, and keeps its files. Returns the values of `--files` that leave the
-/// checkpoints of other jobs out of them.
-pub(super) async fn of_new_array(client: &mut Client, job: &SubmitRequest) -> Vec<String> {
-    const REMEDY: &str = "to leave that out, give the directory anew";
-    let mut messages = Messages::default();
+/// For earlier work that becomes an array, and keeps its files. Returns the values of `--files` that leave the results of
+/// other runs out of them.
+pub(super) async fn of_new_array(client: &mut Client, job: &SubmitRequest) -> Result<Vec<String>, CliError> {
+    if job.bundle.is_empty() {
+        return Ok(Vec::new());
+    }
     let Some(all) = super::stored::manifest(client, &job.bundle).await else {
-        if !job.bundle.is_empty() {
-            let cause = "this node lacks the earlier files, so each job may get a checkpoint among them";
-            messages.warn([format!("{cause}; {REMEDY}")]);
-        }
-        return Vec::new();
+        let cause = "this node lacks the earlier files, so it cannot tell which of them the jobs of an array may get";
+        return Err(CliError::usage(cause, "give the directory anew, as with --fresh"));
     };
-    let mut files = all.clone();
-    messages.warn(apply_to(client, &mut files, FetchedResults::default(), job, true).await);
-    let mut patterns = Vec::new();
-    for path in all.files.iter().map(|file| &file.path).filter(|path| files.get(path).is_none()) {
-        // A pattern would read these characters as wildcards, and miss the file.
-        if path.contains(['*', '?', '[', '\\']) {
-            messages.warn([format!("each job still gets the checkpoint {path}; {REMEDY}")]);
-        } else {
-            patterns.push(format!("!/{path}"));
-        }
-    }
-    patterns
+    let files = writers(client, saves::contents(&all.files)).await?;
+    let mut fetched = FetchedResults { files, ..FetchedResults::default() };
+    add_programs(client, &mut fetched).await?;
+    let mut kept = all.clone();
+    saves::apply(job, true, &mut kept, &fetched).map_err(CliError::Refused)?;
+    let left_out = all.files.iter().filter(|file| kept.get(&file.path).is_none());
+    Ok(left_out.map(|file| local::selection::excluding(&file.path)).collect())
 }
 
-async fn apply_to(
-    client: &mut Client,
-    files: &mut Manifest,
-    mut fetched: FetchedResults,
-    job: &SubmitRequest,
-    is_many: bool,
-) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let unknown = saves::of_unknown_origin(job, files, &fetched);
-    if is_many && !unknown.is_empty() {
-        match client.post("/origins", &WritersRequest { files: unknown, project: String::new() }).await {
-            Ok(WritersResponse { jobs }) => fetched.files.extend(jobs),
-            Err(error) => warnings.push(format!("the jobs may get the checkpoint of another job: {error}")),
-        }
+/// The jobs that have written these contents.
+async fn writers(client: &mut Client, files: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, CliError> {
+    if files.is_empty() {
+        return Ok(BTreeMap::new());
     }
-    let newest_first = BTreeSet::from_iter(fetched.files.values()).into_iter().rev();
-    for origin in newest_first.take(if is_many { usize::MAX } else { ASKED_MAX }) {
-        fetched.options.extend(options_of(client, origin).await.map(|options| (origin.clone(), options)));
-    }
-    warnings.extend(saves::apply(job, is_many, files, &fetched));
-    warnings
+    let found: WritersResponse = client.post("/origins", &WritersRequest { files, project: String::new() }).await?;
+    Ok(found.jobs)
 }
 
-/// `None` if the job was deleted, or belongs to another cluster.
-async fn options_of(client: &mut Client, job: &str) -> Option<JobOptions> {
-    let details: JobDetails = client.get(&format!("/jobs/{}", segment(job))).await.ok()?;
-    crate::options::of_words(&details.options).ok()?.request().options().ok()
+async fn add_programs(client: &mut Client, fetched: &mut FetchedResults) -> Result<(), CliError> {
+    for origin in BTreeSet::from_iter(fetched.files.values()) {
+        if fetched.programs.contains_key(origin) {
+            continue;
+        }
+        match client.get::<JobDetails>(&format!("/jobs/{}", segment(origin))).await {
+            Ok(job) => {
+                let chdir = job.options.iter().find_map(|word| word.strip_prefix("--chdir="));
+                fetched.programs.insert(origin.clone(), Program::of(&job.line.command, chdir));
+            }
+            Err(error) if UNKNOWN_JOB.into_iter().any(|code| error.has_code(code)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }

@@ -7,7 +7,7 @@ pub mod shared;
 use std::collections::BTreeMap;
 
 use api::error::ErrorBody;
-use api::submit::{Packages, SubmitRequest};
+use api::submit::{Choices, Packages, SubmitRequest};
 use proto::model::blob::FileKind;
 use proto::reuse::DIFF_FILE;
 use proto::version::{Pattern, is_within};
@@ -63,7 +63,7 @@ impl<'a> Selection<'a> {
                 text.trim_start_matches("./").split_once(':').filter(|it| files.get(it.0).is_some())
             {
                 keys.entry(path).or_default().push(key);
-            } else {
+            } else if !Choices::of(&job.env).awaits_files {
                 unmatched = unmatched.or(Some(text.as_str()));
             }
         }
@@ -106,6 +106,19 @@ impl<'a> Selection<'a> {
         }
         Ok(texts)
     }
+}
+
+/// The value of `--files` that leaves out exactly this path.
+#[must_use]
+pub fn excluding(path: &str) -> String {
+    let mut pattern = "!/".to_owned();
+    for character in path.chars() {
+        match character {
+            '*' | '?' | '[' => pattern.extend(['[', character, ']']),
+            _ => pattern.push(character),
+        }
+    }
+    pattern
 }
 
 /// The words of code that may be paths.

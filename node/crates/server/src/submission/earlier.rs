@@ -1,16 +1,19 @@
 //! Connects a new job with the earlier ones whose outputs or checkpoints it gets.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::error::ErrorBody;
 use api::job::JobStatus;
+use api::job::origin::WritersRequest;
 use api::submit::{Choices, SubmitRequest};
 use daemon::{NodeError, NodeHandle};
+use local::saves::{self, FetchedResults, Program};
 use proto::model::job::{Dependency, Trigger};
 use proto::pipeline::{INPUT_JOBS_MAX, StepInput};
 use proto::sweep::Definition;
 use proto::sweep::history::TrialSource as _;
-use proto::{GroupId, GroupSpec, JobId, Member};
+use proto::{GroupId, GroupSpec, JobId, Manifest, Member};
 
 use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
@@ -19,6 +22,7 @@ use crate::lookup::names::of_colleague;
 use crate::lookup::parts::rounds;
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::scope;
+use crate::writers::WriterIndex;
 
 /// Adds the values of `--input`. Each must succeed, unless the job waits for it with another trigger. Values that the
 /// `earlier` job had mean what they meant for it, unless their job has failed and was repeated.
@@ -160,16 +164,51 @@ pub(crate) async fn last_repair(node: &NodeHandle, array: GroupId, spec: &GroupS
     array
 }
 
-/// Names a save among the files that a rerun keeps. A job with new files got that warning from its preparation.
-pub(super) async fn warnings(node: &NodeHandle, spec: &GroupSpec) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let keeps_files = Choices::of(&spec.env).files_unix_ms.is_some() && spec.options.resume.is_none();
-    if let Some(bundle) = spec.bundle.filter(|_| keeps_files && spec.options.checkpoint.is_some())
-        && let Ok(files) = node.replication().fetch_manifest(bundle.manifest).await
-    {
-        warnings.extend(local::saves::submitted_save(&spec.options, &files, &Default::default()));
+/// Adds to `fetched` what [`local::saves`] needs to know about the jobs that have written the `files` of `job`.
+pub(crate) async fn complete_origins(
+    node: &NodeHandle,
+    index: &WriterIndex,
+    job: &SubmitRequest,
+    files: &Manifest,
+    fetched: &mut FetchedResults,
+) -> Result<(), ApiError> {
+    add_programs(node, fetched).await;
+    let unknown = saves::of_unknown_origin(job, files, fetched);
+    if !unknown.is_empty() {
+        fetched.files.extend(index.originals(WritersRequest { files: unknown, project: String::new() }).await?);
+        add_programs(node, fetched).await;
     }
-    warnings
+    Ok(())
+}
+
+async fn add_programs(node: &NodeHandle, fetched: &mut FetchedResults) {
+    for origin in BTreeSet::from_iter(fetched.files.values()) {
+        // The job may have been deleted, or belong to another cluster.
+        if let Ok(id) = job_id(node, origin).await
+            && let Some((spec, _)) = outcome(node, id).await
+        {
+            fetched.programs.insert(origin.clone(), Program::of(&spec.command, spec.options.chdir.as_deref()));
+        }
+    }
+}
+
+/// Refuses to let `spec` continue a job if `--resume-args` could make it continue another run among its files.
+pub(crate) async fn check_resume_args(
+    node: &NodeHandle,
+    index: &WriterIndex,
+    spec: &GroupSpec,
+) -> Result<(), ApiError> {
+    let job = SubmitRequest::of_spec(spec);
+    let Some(bundle) = spec.bundle.filter(|_| saves::concerns(&job, false)) else { return Ok(()) };
+    let (files, mut fetched) = (node.replication().fetch_manifest(bundle.manifest).await?, FetchedResults::default());
+    complete_origins(node, index, &job, &files, &mut fetched).await?;
+    // New files have the results of the jobs that it continues.
+    let mut continued = spec.options.resume.as_ref().map(|resume| resume.job);
+    while let Some(id) = continued {
+        fetched.programs.remove(&id.to_string());
+        continued = outcome(node, id).await.and_then(|(earlier, _)| Some(earlier.options.resume.as_ref()?.job));
+    }
+    Ok(saves::check_resume_args(&job, &files, &fetched)?)
 }
 
 /// Checks that the outputs of a job can be an input.

@@ -291,8 +291,7 @@ pub async fn accept(
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
-    let of_script =
-        [Choices::of(&spec.env).notes, earlier::warnings(node, &spec).await, crate::params::warnings(&spec)].concat();
+    let of_script = [Choices::of(&spec.env).notes, crate::params::warnings(&spec)].concat();
     let of_directories = directories_warning(&spec);
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.

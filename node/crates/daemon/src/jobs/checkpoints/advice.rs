@@ -4,18 +4,18 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use job_files::JobDirectory;
-use proto::checkpoint::paths::looks_like_save;
 use proto::history::event::Event;
 use proto::model::blob::path_text;
 use proto::model::fields::{JOB_WARNING, TaggedFields};
 
+use super::listing::{unix_ns, version};
 use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{note_in_log, work_dir};
 use crate::spawn;
 
 /// The pause between two looks doubles from the first of these times to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(3), Duration::from_mins(2));
-/// After this time without a save, any other new file may be the save.
+/// After this time without a save, the largest other new file may be the save.
 const UNSAVED_MAX: Duration = Duration::from_mins(10);
 
 /// Runs beside an attempt, until there is nothing more to say.
@@ -69,19 +69,18 @@ fn check_path(run: &LocalAttempt) -> Option<()> {
             let path = path_text(&below.join(&name));
             if meta.is_dir() {
                 pending.extend((!blobs::LEFT_OUT.iter().any(|own| name == *own)).then(|| below.join(name)));
-            } else if meta.is_file() && meta.modified().is_ok_and(|time| began <= time) {
+            } else if meta.is_file()
+                && unix_ns(began) <= version(&meta).changed_unix_ns
+                && meta.modified().is_ok_and(|time| began <= time)
+            {
                 if run.spec.options.is_saved(&path) {
                     return Some(());
                 }
-                other = other.max((is_late || looks_like_save(&path)).then_some((
-                    looks_like_save(&path),
-                    meta.len(),
-                    path,
-                )));
+                other = other.max(is_late.then_some((meta.len(), path)));
             }
         }
     }
-    let ((.., other), paths) = (other?, run.spec.options.given_paths().join(" or "));
+    let ((_, other), paths) = (other?, run.spec.options.given_paths().join(" or "));
     let remedy = "if that is its save, submit the job with that path, or with --checkpoint .";
     note_in_log(
         run,

@@ -7,6 +7,7 @@ use blobs::PackError;
 use exec::protocol::LOG_MODE;
 use proto::checkpoint::carried::{Artifacts, CarriedFiles, has_only_points};
 use proto::checkpoint::files::{saved_files, without_saves};
+use proto::directory::WRITTEN_FILE;
 use proto::history::event::AttemptFinished;
 use proto::history::record::{AttemptKey, JobRecord};
 use proto::model::codec;
@@ -75,7 +76,7 @@ impl EarlierAttempt {
             };
             let outputs = run.replication.fetch_manifest(outputs.manifest).await?;
             left.outputs = without_saves(&submitted.spec, &outputs, &saved_files(&saved));
-            left.outputs.files.retain(|file| is_wanted(&file.path));
+            left.outputs.files.retain(|file| is_wanted(&file.path) && file.path != WRITTEN_FILE);
         }
         if let Some(tracked) = &attempt.tracked
             && let Some(files) = tracked.files
@@ -165,10 +166,6 @@ pub(crate) fn inherited(run: &LocalAttempt, left: &Manifest, own: &Manifest) -> 
         rules::ending::inherited_outputs(&end.ending, left, own)
     };
     let AttemptId { job, epoch, number } = end.attempt;
-    if let Some(file) = kept.files.iter().find(|file| own.get(&file.path).is_none()) {
-        let text = format!("warning: the result also has files of an earlier attempt, such as {}", file.path);
-        note_in_log(run, &text);
-    }
     if left.files.iter().any(|file| own.get(&file.path).or(kept.get(&file.path)).is_none()) {
         let get = format!("fnode job get {job} --attempt {epoch}.{number}");
         note_in_log(run, &format!("some files of an earlier attempt do not count; {get} has them"));

@@ -75,11 +75,13 @@ pub(super) fn walk(dir: &JobDirectory, is_wanted: impl Fn(&str) -> bool) -> (Dir
 /// The entries of the checkpoint directory `dir` that belong to the saves of the job.
 pub(super) fn saves(run: &LocalAttempt, dir: &JobDirectory) -> (DirectoryListing, Directories) {
     let options = &run.spec.options;
-    if options.checkpoint_paths.is_none() {
+    if options.checkpoint.is_none() {
         return walk(dir, |_| true);
     }
-    let ((mut files, directories), given) = (walk(dir, |path| options.leads_to_saves(path)), recall(run, GIVEN));
-    files.retain(|path, file| options.is_saved(path) && given.get(path) != Some(file));
+    let is_one_directory = options.checkpoint_paths.is_none();
+    let (mut files, directories) = walk(dir, |path| is_one_directory || options.leads_to_saves(path));
+    let given = recall(run, GIVEN);
+    files.retain(|path, file| (is_one_directory || options.is_saved(path)) && given.get(path) != Some(file));
     (files, directories)
 }
 

@@ -1,11 +1,12 @@
 //! The checkpoint directory of an attempt. `restore.rs` fills it before the start, `store.rs` stores it while the
 //! attempt runs, and `ending.rs` decides what it leaves. `beside.rs` and `earlier.rs` take the other outputs of a job
-//! from one attempt to the next. The rules are in [`rules::checkpoint`].
+//! from one attempt to the next. `given.rs` keeps submitted files out of the checkpoints. The rules are in [`rules::checkpoint`].
 
 pub(super) mod advice;
 mod beside;
 pub(super) mod earlier;
 pub(super) mod ending;
+mod given;
 pub(super) mod listing;
 pub(super) mod parts;
 pub(super) mod restore;

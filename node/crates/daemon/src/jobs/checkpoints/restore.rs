@@ -6,7 +6,7 @@ use std::path::Path;
 
 use exec::protocol::LOG_MODE;
 use proto::checkpoint::carried::CarriedFiles;
-use proto::checkpoint::files::{LOGS, OUTPUT_TIMES, TIMES, TRACK, read_note, saved_files, without_history};
+use proto::checkpoint::files::{LOGS, OUTPUT_TIMES, TIMES, TRACK, prefixed, read_note, saved_files, without_history};
 use proto::checkpoint::moves::ancestors;
 use proto::checkpoint::saves::SaveWatch;
 use proto::history::record::Checkpoint;
@@ -16,8 +16,8 @@ use proto::model::job::StartFailure;
 use proto::{ByteSize, Manifest, NodeId};
 use rules::checkpoint::{INHERITED, known};
 
-use super::listing::{self, GIVEN, RESTORED};
-use super::{earlier, has_checkpoints, has_own_files, has_parts, open, times};
+use super::listing::{self, RESTORED};
+use super::{earlier, given, has_checkpoints, has_own_files, has_parts, open, times};
 use crate::bundle;
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
@@ -118,7 +118,13 @@ fn make_directory(run: &LocalAttempt) -> Result<(), StartFailure> {
     Ok(())
 }
 
-/// Replaces the directory. The outer error means that the checkpoint cannot be fetched.
+/// The saves in a `checkpoint`, with their paths in the directory of the job if it has named them with `--checkpoint`.
+fn in_work_dir(run: &LocalAttempt, checkpoint: &Manifest) -> Manifest {
+    let saved = without_history(checkpoint);
+    run.spec.options.checkpoint.as_ref().map(|path| prefixed(&saved, path)).unwrap_or_default()
+}
+
+/// Puts the saves into the checkpoint directory. The outer error means that the checkpoint cannot be fetched.
 async fn unpack(
     run: &LocalAttempt,
     checkpoint: &Checkpoint,
@@ -131,8 +137,15 @@ async fn unpack(
         return Ok(Err(StartFailure::DiskFull));
     }
     context.blob_link.fetch_bundle(checkpoint.bundle.manifest, providers).await?;
-    if run.spec.options.checkpoint_paths.is_some() {
-        return Ok(add_to_work(run, without_history(&manifest), providers).await?.map(|()| manifest));
+    let saved = in_work_dir(run, &manifest);
+    let mut removed = given::of_other_runs(run).await;
+    removed.retain(|path| saved.get(path).is_none());
+    if let Err(error) = given::forget(run, &removed) {
+        return Ok(Err(system(&error)));
+    }
+    let keeps_given = given::in_directory(run).files.iter().any(|file| manifest.get(&file.path).is_none());
+    if run.spec.options.checkpoint_paths.is_some() || keeps_given {
+        return Ok(add_to_work(run, Manifest { removed, ..saved }, providers).await?.map(|()| manifest));
     }
     let files = context.blobs.put_bytes(&codec::encode(&without_history(&manifest)))?;
     let emptied = dir.clone();
@@ -147,9 +160,9 @@ async fn unpack(
 /// Restores what the job had written beside the saves in `checkpoint`.
 async fn restore_outputs(run: &LocalAttempt, checkpoint: &Manifest, providers: &[NodeId]) -> Result<(), StartFailure> {
     let (carried, options) = (earlier::for_restore(run, checkpoint).await, &run.spec.options);
-    let mut outputs = carried.outputs.clone();
+    let (mut outputs, saved) = (carried.outputs.clone(), in_work_dir(run, checkpoint));
     outputs.removed.retain(|it| match options.is_saved(it) {
-        true => options.checkpoint_paths.is_some() && checkpoint.get(it).is_none(),
+        true => saved.get(it).is_none(),
         false => carried.outputs.get(it).is_none(),
     });
     if outputs != Manifest::default() {
@@ -255,16 +268,14 @@ fn continue_history(
 pub(crate) fn begin_watch(run: &LocalAttempt) -> Result<(), StartFailure> {
     let storing = &run.state;
     let mut saving = lock(&storing.saving);
-    if saving.last.is_none() && run.spec.options.checkpoint_paths.is_none() && !has_parts(run) {
+    if saving.last.is_none() && run.spec.options.checkpoint.is_none() && !has_parts(run) {
         saving.unpacked = Manifest::default();
         return Ok(());
     }
     let (unpacked, opened) = (std::mem::take(&mut saving.unpacked), open(&run.context.home, run));
     let Some((dir, _)) = opened.ok().filter(|_| has_own_files(run)) else { return Ok(()) };
-    if run.spec.options.checkpoint_paths.is_some() {
-        let (mut given, _) = listing::saves(run, &dir);
-        given.retain(|path, _| unpacked.get(path).is_none());
-        listing::remember(run, GIVEN, &given).map_err(|error| system(&error))?;
+    if run.spec.options.checkpoint.is_some() {
+        given::remember(run, &dir, &unpacked).map_err(|error| system(&error))?;
     }
     if saving.last.is_some() {
         saving.watch = SaveWatch::restored(listing::list(run, &dir).0, read_note(&unpacked, LOGS));

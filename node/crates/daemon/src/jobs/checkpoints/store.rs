@@ -18,7 +18,7 @@ use proto::{AttemptId, Manifest, ManifestFile};
 use rules::checkpoint::known;
 
 use super::listing::{self, has_git_credentials, unix_ns};
-use super::{Saving, beside, earlier, has_checkpoints, has_parts, keep_present, open, parts, submitted, times};
+use super::{Saving, beside, earlier, given, has_checkpoints, has_parts, keep_present, open, parts, times};
 use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
@@ -177,16 +177,20 @@ pub(super) fn collect(
 ) -> Result<Manifest, PackError> {
     let path = checkpoint_dir(&run.context.home, run);
     let options = &run.spec.options;
-    let chosen = options.checkpoint_paths.as_ref().map(|_| (listing::saves(run, dir), submitted(run)));
+    let submitted = given::in_directory(run);
+    let is_whole = options.checkpoint_paths.is_none() && submitted.files.is_empty();
+    let chosen = (!is_whole).then(|| (listing::saves(run, dir), submitted));
+    let is_one_directory = options.checkpoint_paths.is_none();
     let is_ignored = |path: &str| {
         let is_chosen = chosen.as_ref().is_none_or(|((files, directories), submitted)| {
-            let is_new = || submitted.get(path).is_none() && options.saved_paths().all(|(made, _)| made != path);
-            files.contains_key(path) || (directories.contains_key(path) && options.is_saved(path) && is_new())
+            let is_named = || options.is_saved(path) && options.saved_paths().all(|(made, _)| made != path);
+            let is_new = || submitted.get(path).is_none() && (is_one_directory || is_named());
+            files.contains_key(path) || (directories.contains_key(path) && is_new())
         });
         !is_chosen || only.is_some_and(|only| !only.contains_key(path)) || has_git_credentials(dir, path)
     };
     // The hashes of chosen files are remembered apart from those of the submitted ones.
-    let key = if chosen.is_some() { attempt_dir(&run.context.home, run.attempt).join("saves") } else { path.clone() };
+    let key = if is_whole { path.clone() } else { attempt_dir(&run.context.home, run.attempt).join("saves") };
     let how = Collecting { dir, path: &key, original: None, is_ignored: &is_ignored, has_ended };
     let outputs = run.context.blobs.collect(how)?;
     if explains {

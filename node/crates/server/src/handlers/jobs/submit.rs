@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use daemon::NodeHandle;
 use proto::Member;
-use proto::checkpoint::paths::WHOLE;
 use proto::model::job::{Checkpoint, IndexRanges};
+use proto::model::job_options::JobOptions;
 
 use super::members::each_member;
 use crate::auth::acting_user;
@@ -18,6 +18,7 @@ use crate::repeats;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
 use crate::trial_spec::{spec_of_trial, spec_to_repeat};
 use crate::versions;
+use crate::writers::WriterIndex;
 use api::error::{ErrorBody, ErrorCode};
 use api::part::PartRequest;
 use api::submit::{Choices, RerunRequest, SubmitRequest, SubmitResponse};
@@ -96,6 +97,7 @@ async fn environment_of(node: &NodeHandle, id: proto::JobId) -> Option<proto::Co
 
 pub(crate) async fn rerun(
     node: NodeHandle,
+    writers: WriterIndex,
     caller: Caller,
     Path(id): Path<String>,
     OptionalJson(mut request): OptionalJson<RerunRequest>,
@@ -139,10 +141,11 @@ pub(crate) async fn rerun(
     check_input(id, &spec)?;
     if takes_outputs == Some(true) {
         // Outputs are what a checkpoint of the whole directory has.
-        spec.edit_options(|options| options.set_saved_paths(&[WHOLE.to_owned()], &proto::Manifest::default()));
+        spec.edit_options(JobOptions::save_everything);
     } else if spec.options.resume.is_some() {
         submission::earlier::check_continued(&submitted.spec, &spec)?;
     }
+    submission::earlier::check_resume_args(&node, &writers, &spec).await?;
     // A rerun really runs, unless it is given --cache anew.
     let may_reuse = options.value("cache").is_some();
     spec.edit_options(|options| options.cache = options.cache.and(Some(may_reuse)));
