@@ -447,7 +447,7 @@ class VariablesAndSteps(TracedCase):
         self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **{**shell, "UNRELATED": "2"}), "run")
 
     @pytest.mark.gate
-    def test_steps_are_traced_get_variables_and_name_an_outdated_file(self):
+    def test_steps_are_traced_get_variables_and_no_outdated_file(self):
         steps = {
             "fit": {"command": "sh fit.sh", "writes": ["model"]},
             "middle": {"command": "true", "needs": ["fit"]},
@@ -458,7 +458,7 @@ class VariablesAndSteps(TracedCase):
 
         def run():
             done = self.lab.call("a", "pipeline", "run", "steps.yaml", "--wait", cwd=root, variables={"LR": "0.5"})
-            self.assertRegex(done.stderr, "step score: .*fit has changed scaler")
+            self.assertEqual(set((root / "score").read_text().split()), {"new"})
             return done.stderr
 
         run()

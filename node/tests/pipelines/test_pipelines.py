@@ -68,8 +68,7 @@ class OneNode(Base):
         expected = dict(prepare="completed", shards="completed", train="failed", publish="skipped", alarm="completed")
         self.assertEqual((pipeline.state, self.states(pipeline)), ("failed", expected))
         self.assertEqual(pipeline.steps["publish"]["reason"], "train has failed")
-        warning = "fnode: warning: inputs/train has the files of work that has not completed\n"
-        self.assertEqual(self.fnode("logs", "digits.alarm"), warning + "alarm\n")
+        self.assertEqual(self.fnode("logs", "digits.alarm"), "alarm\n")
         before = self.jobs(pipeline)
 
         self.add_dataset("second\n")

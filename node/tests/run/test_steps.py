@@ -27,7 +27,7 @@ for number in range(count):
         pathlib.Path(out, str(number)).write_text(seen[: 8 * number])
 os.chmod(f"{out}/0", 0o750)
 os.symlink("0", f"{out}/first")
-if "FNODE_STEP" in os.environ:
+if "FNODE_STEP" in os.environ and files[0].parts[0] == "made":
     files[0].write_text("overwritten")
 """
 
@@ -241,7 +241,7 @@ class Steps(desk_case.DeskCase):
             )
             self.assertEqual("reused_from" in json.loads(self.fnode("--json", "job", "show", "ask").stdout), is_reused)
 
-    def test_a_pattern_waits_for_its_writers_and_the_result_of_a_removed_item_is_named(self):
+    def test_a_pattern_waits_for_its_writers_and_the_result_of_a_removed_item_is_left_out(self):
         def steps(*items):
             each = {"foreach": items, "command": ["sh", "-c", "date +%N > o/${item}.txt"], "writes": "o/${item}.txt"}
             return {"join": {"command": ["sh", "-c", "cat o/*.txt > all"], "writes": "all"}, "each": each}
@@ -251,7 +251,9 @@ class Steps(desk_case.DeskCase):
         self.fnode("pipeline", "retry", "p", "--from", "each-x", "--wait")
         self.assertEqual(self.read("all"), self.read("o/x.txt") + self.read("o/y.txt"))
         self.assertNotEqual(self.read("all"), first)
-        self.assertIn("no item writes o/y.txt", self.pipeline(steps("x")).stderr)
+        self.write({"o/z.txt": "by hand\n"})
+        self.assertNotIn("warning", self.pipeline(steps("x")).stderr)
+        self.assertEqual(self.read("all"), self.read("o/x.txt") + "by hand\n")
 
     def test_a_pattern_selects_in_a_written_directory_or_says_that_it_does_not(self):
         self.write({"own.csv": ""})
@@ -328,9 +330,9 @@ class Steps(desk_case.DeskCase):
         self.flag.touch()
         self.fnode("job", "rerun", "prepare", "--wait")
         self.assertEqual(self.fnode("job", "rerun", "reader", "--follow").stdout, "whole\n")
-        self.assertIn(
-            "*.csv matches no", self.fnode("submit", "--wait", "--input", "prepare:*.csv", "--", "true").stdout
-        )
+        done = self.sh("echo started", "--input", "prepare:*.csv", code=1)
+        self.assertEqual(done.stdout, "")
+        self.assertIn('has written nothing that matches "*.csv"', done.stderr)
 
     def test_a_job_after_a_pipeline_tells_a_failed_step_from_a_skipped_one(self):
         train = {"command": ["python3", "-c", "import foundations; foundations.log_metric('score', 1)"]}

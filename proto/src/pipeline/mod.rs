@@ -3,6 +3,7 @@
 
 mod condition;
 mod graph;
+pub mod needs;
 pub mod paths;
 pub mod placing;
 #[cfg(test)]

@@ -111,21 +111,6 @@ pub fn without_writes(mut files: Manifest, writes: &BTreeSet<String>) -> Manifes
     files
 }
 
-/// A submitted file that the job has not written, but whose name differs from that of an output only in its numbers.
-#[must_use]
-pub fn skipped_part<'a>(submitted: &'a Manifest, outputs: &Manifest) -> Option<&'a str> {
-    let series = |path: &str| path.replace(|c: char| c.is_ascii_digit(), "");
-    let written: BTreeSet<String> = outputs.files.iter().map(|file| series(&file.path)).collect();
-    let is_left = |path: &&String| outputs.get(path).is_none() && outputs.removed.binary_search(path).is_err();
-    submitted
-        .files
-        .iter()
-        .map(|file| &file.path)
-        .filter(is_left)
-        .find(|path| written.contains(&series(path)))
-        .map(String::as_str)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

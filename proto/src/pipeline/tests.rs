@@ -186,14 +186,6 @@ fn a_step_starts_without_what_it_writes_but_with_the_directory_for_it() {
 }
 
 #[test]
-fn an_old_file_of_a_series_that_a_job_has_not_written_again_is_noticed() {
-    let submitted = files_at(&["main.py", "part-1", "part-2", "part-3"]);
-    let outputs = crate::Manifest { removed: vec!["part-2".to_owned()], ..files_at(&["part-1"]) };
-    assert_eq!(paths::skipped_part(&submitted, &outputs), Some("part-3"));
-    assert_eq!(paths::skipped_part(&submitted, &files_at(&["model"])), None);
-}
-
-#[test]
 fn a_job_after_a_pipeline_needs_only_the_end_of_steps_that_may_be_skipped() {
     use Trigger::{AllDone, AllSucceeded, OneFailed};
     let steps = [

@@ -46,8 +46,6 @@ pub(super) struct PipelineFile {
     pub(super) graph: Vec<Step>,
     /// The line of the key `files` of each step, or else of the step.
     pub(super) lines_of_files: Vec<usize>,
-    /// A path that looks like the result of a removed item.
-    pub(super) leftover: Option<String>,
 }
 
 impl PipelineFile {
@@ -102,10 +100,12 @@ impl PipelineFile {
         }
         paths::connect(&mut definition, &jobs, &dir).map_err(|error| locate(steps, error))?;
         let graph = definition.graph().map_err(|error| locate(steps, error))?;
-        let leftover = repeat::leftover(&instances, &definition.steps, &dir);
+        paths::note_needs(&mut definition, &graph, &jobs, &dir);
+        let leftovers = repeat::leftovers(&instances, &definition.steps, &dir);
+        paths::leave_out(&mut definition, &jobs, &dir, &leftovers);
         let request = PipelineRequest { name, project, definition, ..PipelineRequest::default() };
         request.check_names().map_err(|error| Mistake::anywhere(&format!("{}; {}", error.message, error.hint)))?;
-        let file = Self { request, jobs, graph, lines_of_files, leftover };
+        let file = Self { request, jobs, graph, lines_of_files };
         if choices.steps.is_empty() { Ok(file) } else { file.only(choices.steps, &instances) }
     }
 

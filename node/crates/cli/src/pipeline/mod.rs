@@ -128,9 +128,12 @@ async fn present(
     let id = pipeline.line.id.clone();
     let exit = show::present(client.another(), pipeline, then, output).await?;
     if let Some(dir) = checkout.filter(|_| (then.wait || then.watch) && exit != Exit::Interrupted) {
-        let got = results::fetch(&mut client, &id, &dir, Merge::after_run, output.is_json()).await?;
-        if !output.is_json() && !got.is_empty() {
-            say(&format!("fnode: {}", results::summary(&got, &dir)));
+        let fetched = results::fetch(&mut client, &id, &dir, Merge::after_run, output.is_json()).await?;
+        if !output.is_json() && !fetched.got.is_empty() {
+            say(&format!("fnode: {}", results::summary(&fetched.got, &dir)));
+        }
+        if !fetched.is_whole && exit == Exit::Done {
+            return Ok(Exit::Failed);
         }
     }
     Ok(exit)
@@ -148,11 +151,6 @@ pub(super) async fn request_of_file(
 
 /// Prepares the steps, and returns the complete request.
 async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
-    if let Some(path) = &file.leftover {
-        say(&format!(
-            "fnode: warning: no item writes {path}, but steps can still read it; remove it if it is an old result"
-        ));
-    }
     if let Some(text) = paths::unsearched(&file.request.definition.steps, &file.graph) {
         say(&format!("fnode: warning: {text}"));
     }

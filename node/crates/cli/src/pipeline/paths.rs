@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::pipeline::{PipelineDefinition, StepRequest};
-use api::submit::SubmitRequest;
+use api::submit::{Choices, SubmitRequest};
 use proto::pipeline::paths::{Declarations, check_writers, steps_before};
 use proto::pipeline::{Step, StepError};
 use proto::version::Pattern;
@@ -47,6 +47,39 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
         step.job.files.extend(exclusions(others.filter(|path| is_open || patterns.iter().any(|it| it.reaches(path)))));
     }
     Ok(())
+}
+
+/// Tells the workers which steps share a directory, and whose `files` may name what an earlier step writes.
+pub(super) fn note_needs(definition: &mut PipelineDefinition, graph: &[Step], jobs: &[SubmitArgs], dir: &Path) {
+    let undeclared = definition.steps.iter().filter(|step| step.job.writes.is_empty());
+    let undeclared: BTreeSet<String> = undeclared.map(|step| step.name.clone()).collect();
+    for (step, args) in definition.steps.iter_mut().zip(jobs) {
+        let own = args.dir().strip_prefix(dir).unwrap_or(args.dir()).display().to_string();
+        let is_listed = step.job.files.iter().any(|text| !text.starts_with('!'));
+        let awaits_files = is_listed && steps_before(graph, &step.name).iter().any(|name| undeclared.contains(*name));
+        Choices::edit(&mut step.job.env, |choices| {
+            choices.step_directory = (args.dir() != dir).then_some(own);
+            choices.awaits_files = awaits_files;
+        });
+    }
+}
+
+/// No step in `dir` gets the results of items that an earlier run had, and this one has not.
+pub(super) fn leave_out(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], dir: &Path, leftovers: &[String]) {
+    let fetched = Vec::from_iter(leftovers.iter().filter(|path| is_fetched(&dir.join(path))));
+    for (step, _) in
+        definition.steps.iter_mut().zip(jobs).filter(|(_, args)| args.dir() == dir && args.files().is_some())
+    {
+        step.job.files.extend(fetched.iter().map(|path| local::selection::excluding(path)));
+    }
+}
+
+/// Whether a fetch has brought this file, or one in this directory. Others are the user's own.
+fn is_fetched(path: &Path) -> bool {
+    match path.read_dir().ok().filter(|_| !path.is_symlink()) {
+        Some(mut entries) => entries.any(|entry| entry.is_ok_and(|entry| is_fetched(&entry.path()))),
+        None => client::fetch::merge::fetched_from(path).is_some(),
+    }
 }
 
 /// Patterns with these endings mean code or settings, which no step writes.

@@ -70,8 +70,8 @@ fn items(variable: &str, axis: &YamlEntry) -> Result<Vec<Instance>, Mistake> {
     }
 }
 
-/// A path in `dir` that a repeated step would write for an item that it no longer has.
-pub(super) fn leftover(all: &[Instance], steps: &[StepRequest], dir: &Path) -> Option<String> {
+/// The paths in `dir` that a repeated step would write for an item that it no longer has.
+pub(super) fn leftovers(all: &[Instance], steps: &[StepRequest], dir: &Path) -> Vec<String> {
     let declared: BTreeSet<_> = steps.iter().flat_map(|step| step.job.writes.iter().chain(&step.job.files)).collect();
     let form = |it: &Instance, text: &String| {
         it.values.keys().fold(text.clone(), |text, key| text.replace(&format!("${{{key}}}"), "*"))
@@ -97,7 +97,7 @@ pub(super) fn leftover(all: &[Instance], steps: &[StepRequest], dir: &Path) -> O
         .iter()
         .filter(|it| it.find('*') > Some(0))
         .flat_map(|it| it.split_terminator('/').fold(vec![String::new()], descend));
-    found.map(|path| path.trim_end_matches('/').to_owned()).find(|path| !declared.contains(path))
+    found.map(|path| path.trim_end_matches('/').to_owned()).filter(|path| !declared.contains(path)).collect()
 }
 
 impl Instance {

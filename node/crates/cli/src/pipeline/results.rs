@@ -5,7 +5,7 @@ use std::path::Path;
 
 use api::blob::{OutputKind, Outputs};
 use api::job::{JobDetails, JobStatus};
-use api::pipeline::PipelineDetails;
+use api::pipeline::{PipelineDetails, PipelineStatus, StepStatus};
 use api::sweep::SweepDetails;
 use proto::directory::MODES_FILE;
 use proto::version::is_within;
@@ -20,15 +20,23 @@ use client::fetch::{Got, apply_changes, changes};
 use client::report::clean;
 use client::report::counted;
 
+/// What has come back of the declared paths.
+pub(super) struct FetchedPaths {
+    pub(super) got: Vec<Got>,
+    /// False if a path still has an old result, although its step was not skipped.
+    pub(super) is_whole: bool,
+}
+
 pub(super) async fn get(mut client: Client, pipeline: &str, dir: &Path, output: Printer) -> Result<Exit, CliError> {
-    let got = fetch(&mut client, pipeline, dir, |merge| merge, output.is_json()).await?;
+    let FetchedPaths { got, is_whole } = fetch(&mut client, pipeline, dir, |merge| merge, output.is_json()).await?;
     if got.is_empty() {
         return Err(CliError::usage(
             "no completed step has `writes`",
             "declare its outputs, or use: fnode job get PIPELINE.STEP",
         ));
     }
-    output.finish(&got, |got| summary(got, dir))
+    let exit = output.finish(&got, |got| summary(got, dir))?;
+    Ok(if is_whole { exit } else { Exit::Failed })
 }
 
 pub(super) fn summary(got: &[Got], dir: &Path) -> String {
@@ -41,16 +49,19 @@ pub(super) async fn fetch(
     dir: &Path,
     adjust: fn(Merge) -> Merge,
     is_quiet: bool,
-) -> Result<Vec<Got>, CliError> {
+) -> Result<FetchedPaths, CliError> {
+    let mut is_whole = true;
     let (PipelineDetails { steps, line: whole, .. }, mut got) = (super::find(client, pipeline).await?, Vec::new());
-    for (name, line) in steps.iter().filter_map(|step| Some((&step.name, step.job.as_ref()?))) {
+    let run = steps.iter().filter(|step| step.state != StepStatus::Skipped || whole.state != PipelineStatus::Completed);
+    for (name, line) in run.filter_map(|step| Some((&step.name, step.job.as_ref()?))) {
         let mut job: JobDetails = client.get(&format!("/jobs/{}", line.id)).await?;
         let paths = declared_paths(&job).join(", ");
         if paths.is_empty() {
             continue;
         }
         if line.state != JobStatus::Completed {
-            say(&format!("fnode: warning: {paths} is not updated, because step {name} has not completed"));
+            say(&format!("fnode: {paths} is not updated, because step {name} has not completed"));
+            is_whole = false;
             continue;
         }
         // The jobs of a retry have the time of the first submission, whose results are no edits.
@@ -60,10 +71,13 @@ pub(super) async fn fetch(
                 std::fs::create_dir_all(dir).map_err(|error| file_error(dir, error))?;
                 got.push(apply_changes(client, files, adjust(Merge::of_declared(&job, dir)), is_quiet).await?);
             }
-            Err(why) => say(&format!("fnode: warning: {paths} is not updated, because step {name} {why}")),
+            Err(why) => {
+                say(&format!("fnode: {paths} is not updated, because step {name} {why}"));
+                is_whole = false;
+            }
         }
     }
-    Ok(got)
+    Ok(FetchedPaths { got, is_whole })
 }
 
 /// What a later step gets: the files of all jobs of an array, or of the best trial of a sweep. Or why there are none.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::history::record::{Record, RecordKey};
 use proto::image::{IMAGES, StoredImage};
 use proto::model::ranking::placement_key;
 use proto::pipeline::job_inputs;
@@ -23,6 +24,7 @@ use super::{Inventory, ItemOwner, WITNESSED_ENDS};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::clients::client_runs;
+use crate::jobs::prepare::needs;
 use crate::records::{for_each_group, for_each_job, in_batches};
 
 impl Inventory {
@@ -39,13 +41,22 @@ impl Inventory {
     fn add_jobs(&mut self, store: &Store, registered: &BTreeSet<JobId>, now: u64) -> Result<(), NodeError> {
         let witnessed: BTreeMap<GroupId, u64> = WITNESSED_ENDS.by_id(store)?;
         // The groups whose outputs or checkpoints a later job still needs.
-        let mut awaited = BTreeSet::new();
+        let (mut awaited, mut visited) = (BTreeSet::new(), BTreeSet::new());
         for_each_group(store, true, |_, record| {
             let Some(spec) = record.submitted.as_ref().map(|it| &it.spec) else { return Ok(()) };
             awaited.extend(job_inputs(spec).into_iter().map(|(job, _)| job.group));
             awaited.extend(spec.options.continues.iter().flatten());
+            let mut open = needs::of(spec);
+            while let Some(step) = open.pop() {
+                if visited.insert(step)
+                    && let Some(Record::Group(earlier)) = store.record(&RecordKey::Group(step))?
+                {
+                    open.extend(earlier.submitted.iter().flat_map(|it| needs::of(&it.spec)));
+                }
+            }
             Ok(())
         })?;
+        awaited.extend(visited);
         for_each_group(store, false, |group, record| {
             let Some(spec) = record.submitted.as_ref().map(|it| &it.spec) else { return Ok(()) };
             // The best trial can be in an earlier round. These have lower ids, so they come later.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::error::{ErrorBody, ErrorCode};
 use api::options::{Options, entrances};
 use api::pipeline::{PipelineDefinition, PipelineDetails, PipelineRequest, RetryRequest, StepStatus};
-use api::submit::SubmitRequest;
+use api::submit::{Choices, SubmitRequest};
 use api::version::{InputRequest, is_mlflow_reference};
 use axum::Json;
 use daemon::spawn;
@@ -396,6 +396,8 @@ impl Launch {
                 }
             }
             round.connect(*id, step, &mut spec);
+            let needs = step.needs.iter().filter_map(|need| Some(round.job_of(need)?.to_string())).collect();
+            Choices::edit(&mut spec.env, |choices| choices.needs = needs);
             crate::versions::check_inputs(node, &mut spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));

@@ -2,9 +2,9 @@
 //! The user documentation describes which files a job finds.
 
 mod directory;
-mod doubts;
 pub(crate) mod inherited;
 mod missing;
+pub(crate) mod needs;
 mod order;
 pub(crate) mod place;
 mod private;
@@ -75,7 +75,6 @@ pub(super) async fn files(
     let restore = async { meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await };
     env.extend(run.fetching("its checkpoint", restore).await?);
     shared.link(run)?;
-    doubts::warn(jobs, run, &earlier.sources).await;
     env.extend(run.fetching("files of the Hub", hub::make_cache(jobs, run)).await?);
     Ok(shared)
 }

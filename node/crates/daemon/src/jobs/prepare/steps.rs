@@ -1,6 +1,6 @@
 //! What a job gets from earlier jobs: their outputs, their checkpoints, and the metric for the condition of a step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,13 @@ use proto::pipeline::{Condition, INPUT_JOBS_MAX, Plan, StepInput, job_inputs};
 use proto::sweep::history::best_trial;
 use proto::sweep::trial::TrialResult;
 use proto::sweep::{Definition, round_group};
-use proto::version::Input;
-use proto::{ContentId, JobId, JobState, Manifest, Member};
+use proto::version::{Input, Pattern};
+use proto::{ContentId, GroupId, JobId, JobState, Manifest, Member};
 
+use super::needs;
 use crate::error::{NodeError, blocking};
 use crate::jobs::attempt::layout;
+use crate::jobs::results::written;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::private_files;
 use crate::records::StoredSweeps;
@@ -37,6 +39,10 @@ pub(super) struct EarlierOutputs {
     pub(super) sources: Vec<(JobId, StepInput, Source)>,
     /// The path and the text of the parameters of each trial.
     pub(super) params: Vec<(String, String)>,
+    /// What the steps before a step have changed in its directory.
+    pub(super) changes: Manifest,
+    /// The outputs from which these changes come, in their order.
+    pub(super) needed: Vec<Input>,
 }
 
 /// The jobs that an input stands for and that have ended. For a sweep, that is its best trial, or all.
@@ -64,15 +70,21 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<Earlie
     wait_for(jobs, run.spec.options.job_inputs.iter().flatten().map(|(job, _)| *job).collect(), true).await?;
     check_optional_steps(jobs, run).await?;
     check(jobs, run, &plan).await?;
+    add_needs(jobs, run, &mut earlier).await?;
     for (job, input) in job_inputs(&run.spec) {
         let source = usable(jobs, job, input.has_all_trials()).await?;
         earlier.sources.push((job, input.clone(), source.clone()));
         if input.is_in_place() {
             continue;
         }
+        let mut all = Vec::new();
         for (member, record) in &source.jobs {
             let files = outputs_for(jobs, &run.spec.user, job, record).await?;
             earlier.inputs.push(linked(jobs, &input, *member, files)?);
+            all.extend(files);
+        }
+        if !input.pattern.is_empty() && !source.jobs.is_empty() && source.has_completed() {
+            check_pattern(jobs, &input, &all).await?;
         }
         let path = input.directory();
         earlier.params.extend(source.params.map(|text| (format!("{path}.params.json"), text)));
@@ -81,6 +93,84 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<Earlie
             .extend(source.params_of_trials.into_iter().map(|(at, text)| (format!("{path}/{at}.params.json"), text)));
     }
     Ok(earlier)
+}
+
+/// Fails if the pattern of an input selects nothing of these `outputs`.
+async fn check_pattern(jobs: &Jobs, input: &StepInput, outputs: &[ContentId]) -> Result<(), StartFailure> {
+    let pattern = Pattern::parse(&input.pattern).map_err(|error| StartFailure::System(error.to_string()))?;
+    for &id in outputs {
+        if read_outputs(jobs, id).await?.files.iter().any(|file| pattern.matches(&file.path)) {
+            return Ok(());
+        }
+    }
+    let StepInput { step, pattern, .. } = input;
+    Err(StartFailure::System(format!("{step} has written nothing that matches {pattern:?}; correct the path")))
+}
+
+async fn read_outputs(jobs: &Jobs, id: ContentId) -> Result<Manifest, StartFailure> {
+    match jobs.replication.fetch_manifest(id).await {
+        Ok(files) => Ok(files),
+        Err(_) => Err(super::missing::files(jobs, id, "the results of an earlier job").await),
+    }
+}
+
+/// Adds what a step gets from the steps before it. Fails if that is ambiguous.
+async fn add_needs(jobs: &Arc<Jobs>, run: &LocalAttempt, earlier: &mut EarlierOutputs) -> Result<(), StartFailure> {
+    let direct = needs::of(&run.spec);
+    if direct.is_empty() {
+        return Ok(());
+    }
+    let follows_all = needs::follows_all(&run.spec);
+    wait_for(jobs, direct.iter().copied().map(JobId::only).collect(), follows_all).await?;
+    let mut steps = earlier_steps(jobs, run).await?;
+    let mut ended = BTreeSet::from_iter(direct.into_iter().filter(|_| follows_all));
+    for step in steps.iter_mut().rev() {
+        let job = JobId::only(step.group);
+        wait_for(jobs, vec![job], ended.contains(&step.group)).await?;
+        if !has_ended(jobs, job) {
+            continue;
+        }
+        let source = usable(jobs, job, step.gives_all_trials()).await?;
+        if source.has_completed() && needs::follows_all(&step.spec) {
+            ended.extend(needs::of(&step.spec));
+        }
+        for (_, record) in source.jobs.iter().filter(|_| step.shares_paths) {
+            let Some(id) = outputs_for(jobs, &run.spec.user, job, record).await? else { continue };
+            step.output.outputs.push(read_outputs(jobs, id).await?);
+            let input = StepInput { step: step.spec.name.clone(), path: ".".to_owned(), pattern: String::new() };
+            earlier.needed.extend(step.output.adds_files.then(|| input.with_files(id)));
+        }
+    }
+    earlier.needed.reverse();
+    let submitted = match run.spec.bundle.map(|bundle| bundle.manifest) {
+        Some(id) => match jobs.replication.fetch_manifest(id).await {
+            Ok(files) => files,
+            Err(_) => return Err(super::missing::files(jobs, id, "the files of its directory").await),
+        },
+        None => Manifest::default(),
+    };
+    earlier.changes = needs::combine(&run.spec, &submitted, steps).map_err(StartFailure::System)?;
+    Ok(())
+}
+
+/// The offer of a job can arrive before the records of the steps before it.
+async fn earlier_steps(jobs: &Jobs, run: &LocalAttempt) -> Result<Vec<needs::EarlierStep>, StartFailure> {
+    let read = || needs::earlier_steps(&run.spec, |group| spec_of(jobs, group)).map_err(|_| NOT_YET);
+    if let Ok(steps) = read()? {
+        return Ok(steps);
+    }
+    jobs.replication.catch_up().await.map_err(|_| NOT_YET)?;
+    match read()? {
+        Ok(steps) => Ok(steps),
+        Err(group) if jobs.group(group).map_err(|_| NOT_YET)?.is_none() => Err(NOT_YET),
+        Err(group) => Err(StartFailure::System(format!(
+            "it needs the results of job {group}, which was deleted or is of another project; use fnode pipeline retry"
+        ))),
+    }
+}
+
+pub(crate) fn spec_of(jobs: &Jobs, group: GroupId) -> Result<Option<Arc<proto::GroupSpec>>, NodeError> {
+    Ok(jobs.group(group)?.and_then(|record| record.submitted).map(|submitted| submitted.spec))
 }
 
 /// Adds the checkpoints of the job that `run` continues.
@@ -184,10 +274,9 @@ pub(crate) async fn usable(jobs: &Arc<Jobs>, job: JobId, has_all_trials: bool) -
 /// Trials that were added to a sweep before it ended count for those who have waited for it. Later ones do not, so every
 /// attempt and every rerun gets the same trial.
 fn last_round(jobs: &Jobs, mut job: JobId) -> Result<JobId, NodeError> {
-    let spec = |group| Ok::<_, NodeError>(jobs.context.group(group)?.and_then(|it| it.submitted).map(|it| it.spec));
-    while let Some(sweep) = spec(job.group)?.and_then(|it| Definition::of(&it))
+    while let Some(sweep) = spec_of(jobs, job.group)?.and_then(|it| Definition::of(&it))
         && let next = round_group(sweep.sweep(job.group), sweep.continues.map_or(1, |it| it.round + 1))
-        && spec(next)?.is_some_and(|it| it.after.iter().any(|after| after.on == job))
+        && spec_of(jobs, next)?.is_some_and(|it| it.after.iter().any(|after| after.on == job))
     {
         job = JobId::only(next);
     }
@@ -227,7 +316,7 @@ fn source(jobs: &Jobs, job: JobId, has_all_trials: bool) -> Result<Option<Source
             (single, source.params) = best_trial(&StoredSweeps(jobs.context.store.clone()), job.group, &sweep)?.unzip()
         }
         None => {
-            (single, source.jobs) = (None, jobs.jobs_of(job.group, None, INPUT_JOBS_MAX)?);
+            (single, source.jobs) = (None, jobs.jobs_of(job.group, None, usize::MAX)?);
             if let Some(submitted) = &group.submitted {
                 add_repaired(jobs, &submitted.spec, &mut source)?;
             }
@@ -306,16 +395,19 @@ pub(super) async fn outputs_for(
     let Some(id) = outputs(record) else { return Ok(None) };
     let spec = jobs.group(source.group).map_err(|_| NOT_YET)?.and_then(|group| group.submitted).map(|it| it.spec);
     let Some(spec) = spec else { return Ok(Some(id)) };
-    if spec.user == user && spec.options.cache.is_none() {
+    if spec.user == user && spec.options.cache.is_none() && spec.external_process.is_none() {
         return Ok(Some(id));
     }
     let visible = async {
         let (files, blobs) = (jobs.replication.fetch_manifest(id).await?, jobs.context.blobs.clone());
         let (private, owner) = private_files::of_outputs(&jobs.replication, &blobs, &spec, &files).await?;
-        if private.is_empty() || owner == user {
-            return Ok(id);
-        }
-        blocking(move || Ok(blobs.put_bytes(&codec::encode(&private.hide(files)))?)).await
+        let hidden = if owner == user { Default::default() } else { private };
+        let files = match written::listed(&jobs.replication, &blobs, &files).await? {
+            Some(listed) if spec.external_process.is_some() => written::of_script(files, Some(&listed)).1,
+            _ if hidden.is_empty() => return Ok(id),
+            _ => files,
+        };
+        blocking(move || Ok(blobs.put_bytes(&codec::encode(&hidden.hide(files)))?)).await
     };
     match visible.await {
         Ok(id) => Ok(Some(id)),
@@ -325,16 +417,16 @@ pub(super) async fn outputs_for(
 
 /// The outputs of earlier jobs that a group still needs.
 pub(crate) fn needed_outputs(jobs: &Jobs, group: &GroupRecord) -> Result<Vec<ContentId>, NodeError> {
+    let Some(spec) = group.submitted.as_ref().filter(|_| !group.is_finished()).map(|it| &it.spec) else {
+        return Ok(Vec::new());
+    };
+    let mut sources = Vec::from_iter(job_inputs(spec).into_iter().map(|(job, input)| (job, input.has_all_trials())));
+    let steps = needs::earlier_steps(spec, |group| spec_of(jobs, group))?.unwrap_or_default();
+    sources.extend(steps.iter().map(|step| (JobId::only(step.group), step.gives_all_trials())));
     let mut needed = Vec::new();
-    let submitted = group.submitted.iter().filter(|_| !group.is_finished());
-    for (earlier, input) in submitted.flat_map(|submitted| job_inputs(&submitted.spec)) {
-        needed.extend(
-            source(jobs, last_round(jobs, earlier)?, input.has_all_trials())?
-                .unwrap_or_default()
-                .jobs
-                .iter()
-                .filter_map(|(_, job)| outputs(job)),
-        );
+    for (earlier, has_all_trials) in sources {
+        let source = source(jobs, last_round(jobs, earlier)?, has_all_trials)?.unwrap_or_default();
+        needed.extend(source.jobs.iter().filter_map(|(_, job)| outputs(job)));
     }
     Ok(needed)
 }

@@ -50,8 +50,8 @@ impl Jobs {
                     look_up(self, (*group, &keys), &mut line.reused_from, source.insert(Source::default())).await?
                 }
             };
-            foreseen
-                .insert(*group, source.filter(|_| line.action == ForecastAction::Reuse).map(|it| as_input(spec, it)));
+            let source = source.filter(|_| line.action == ForecastAction::Reuse).map(|it| as_input(spec, it));
+            foreseen.insert(*group, (Arc::new(spec.clone()), source));
             all.push(line);
         }
         Ok(all)

@@ -23,9 +23,11 @@ use super::services::UsedServices;
 use super::traces::KnownAnswers;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
+use crate::jobs::prepare::needs;
 use crate::jobs::prepare::steps::{self, Source};
 
 const CODE_BYTES_MAX: u64 = 1 << 20;
+const OF_EARLIER_STEPS: &str = "the files of earlier steps";
 
 /// Why a group has no keys.
 pub(super) enum NoKey {
@@ -45,7 +47,7 @@ impl From<NodeError> for NoKey {
 }
 
 /// For a dry run: the results that earlier steps would reuse. `None` for those that would run.
-pub(super) type Foreseen = BTreeMap<GroupId, Option<Source>>;
+pub(super) type Foreseen = BTreeMap<GroupId, (Arc<GroupSpec>, Option<Source>)>;
 
 pub(super) struct GroupKeys<'a> {
     group: GroupId,
@@ -84,18 +86,22 @@ impl<'a> GroupKeys<'a> {
             keys.add(format!("the secret {name}"), &secret.map(|it| it.id));
         }
         keys.add(JobKey::SHELL.to_owned(), &counted_shell(jobs, spec).await?.values);
+        let changes = changes_of_needs(jobs, spec, &keys.files.manifest, foreseen).await?;
+        if changes != Manifest::default() {
+            keys.add(OF_EARLIER_STEPS.to_owned(), &(changes.files, changes.removed));
+        }
         for (job, input) in job_inputs(spec) {
             let (source, name) =
                 (source(jobs, job, input.has_all_trials(), foreseen).await?, format!("the input {}", input.path));
             // These may replace each other's files, so their order counts.
-            let name = if input.is_in_place() { "the files of earlier steps".to_owned() } else { name };
+            let name = if input.is_in_place() { OF_EARLIER_STEPS.to_owned() } else { name };
             let pattern = Pattern::parse(&input.pattern).map_err(NodeError::from)?;
             keys.add(name.clone(), &source.params);
             source.params_of_trials.iter().for_each(|it| keys.add(name.clone(), &it));
             for (member, record) in &source.jobs {
                 let mut files = manifest(jobs, steps::outputs(record)).await?;
                 files.files.retain(|file| pattern.matches(&file.path) || file.path == proto::directory::MODES_FILE);
-                files.files.retain(|file| file.path != PRIVATE_FILE);
+                files.files.retain(|file| file.path != PRIVATE_FILE && file.path != proto::directory::WRITTEN_FILE);
                 if let Some(link) = leaving_link(&files) {
                     return Err(NoKey::Never(format!("the link {link} leads out of {name}")));
                 }
@@ -222,8 +228,36 @@ pub(super) async fn mentions(
     .await
 }
 
+/// What the steps before a step change in its `submitted` files.
+async fn changes_of_needs(
+    jobs: &Arc<Jobs>,
+    spec: &GroupSpec,
+    submitted: &Manifest,
+    foreseen: &Foreseen,
+) -> Result<Manifest, NoKey> {
+    let found = needs::earlier_steps(spec, |group| match foreseen.get(&group) {
+        Some((spec, _)) => Ok(Some(spec.clone())),
+        None => steps::spec_of(jobs, group),
+    });
+    let mut earlier =
+        found?.map_err(|group| NoKey::Never(format!("job {group}, whose results it gets, is not known")))?;
+    if earlier.is_empty() {
+        return Ok(Manifest::default());
+    }
+    for step in earlier.iter_mut().filter(|step| step.shares_paths) {
+        for (_, record) in source(jobs, JobId::only(step.group), step.gives_all_trials(), foreseen).await?.jobs {
+            step.output.outputs.push(manifest(jobs, steps::outputs(&record)).await?);
+        }
+    }
+    let changes = needs::combine(spec, submitted, earlier).map_err(NoKey::Never)?;
+    match leaving_link(&changes) {
+        Some(link) => Err(NoKey::Never(format!("the link {link} leads out of {OF_EARLIER_STEPS}"))),
+        None => Ok(changes),
+    }
+}
+
 async fn source(jobs: &Arc<Jobs>, job: JobId, has_all_trials: bool, foreseen: &Foreseen) -> Result<Source, NoKey> {
-    if let Some(source) = foreseen.get(&job.group) {
+    if let Some((_, source)) = foreseen.get(&job.group) {
         return source.clone().filter(|_| !has_all_trials).ok_or(NoKey::NotYet);
     }
     if !steps::has_ended(jobs, job) {

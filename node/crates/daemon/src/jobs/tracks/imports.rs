@@ -149,7 +149,9 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     };
     // Times cannot tell the files of the node from those that the job has written in its first moment.
     let is_given = |path: &str, changed_unix_ms: u64| {
-        let has_inputs = run.spec.inputs.is_some() || !proto::pipeline::job_inputs(&run.spec).is_empty();
+        let has_inputs = run.spec.inputs.is_some()
+            || !proto::pipeline::job_inputs(&run.spec).is_empty()
+            || !api::submit::Choices::of(&run.spec.env).needs.is_empty();
         changed_unix_ms <= started_unix_ms && (has_inputs || is_submitted(path)) && !has_grown(path)
     };
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
