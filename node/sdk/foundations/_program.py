@@ -77,21 +77,30 @@ def request(name: str, path: str, body: Optional[Dict[str, Any]] = None) -> Any:
     return answer["result"]
 
 
-def run(*arguments: str, variables: Optional[Dict[str, str]] = None) -> Any:
+def run(*arguments: str, variables: Optional[Dict[str, str]] = None, directory: Optional[str] = None) -> Any:
     """Runs a command of the program with ``--json``, and returns its result.
 
     :param variables: further environment variables of the program.
+    :param directory: its working directory.
     :raises NoDaemonError: no daemon runs on this machine.
     :raises CommandError: the command failed.
     """
     if _home.uses_lab():
-        raise CommandError("fnode {} needs a node on this machine; do this in a job, or in the lab".format(arguments[0]))
+        raise CommandError(
+            "fnode {} needs a node on this machine; do this in a job, or in the lab".format(arguments[0])
+        )
     sys.audit("foundations.request")
     command = [find_program(), "--json", *arguments]
     env = dict(os.environ, **variables) if variables else None
     try:
         done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, env=env, capture_output=True, encoding="utf-8", errors="replace"
+            command,
+            stdin=subprocess.DEVNULL,
+            env=env,
+            cwd=directory,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
         )
     except OSError as error:
         raise CommandError("cannot run {}: {}; set FNODE_BIN to its path".format(command[0], error.strerror)) from None

@@ -60,13 +60,23 @@ class AllEntrances(function_cases.Programs):
     def test_the_adapters_follow_the_same_rule(self):
         self.compare(function_cases.KINDS, ["optuna", "joblib", "submitit"])
 
-    def test_joblib_names_a_file_that_stays_in_its_job(self):
+    def test_joblib_brings_back_the_files_of_its_calls(self):
         script = """
             import foundations.joblib, joblib, pathlib
             with joblib.parallel_config("fnode"):
                 joblib.Parallel(2)([joblib.delayed(pathlib.Path("a.out").write_text)("a")])
+            print(pathlib.Path("a.out").read_text())
         """
-        self.assertIn("For a.out, run: fnode job get", self.run_text(script)[1])
+        self.assertEqual(self.run_text(script)[0], ["a"])
+
+    def test_a_global_memmap_that_is_open_for_writing_is_refused(self):
+        script = """
+            import foundations, numpy
+            table = numpy.memmap("../table", dtype="f8", mode="w+", shape=(3,))
+            def fill(at): table[at] = 1
+            print(foundations.Executor().submit(fill, 0).exception())
+        """
+        self.assertIn("a copy of the global memmap `table`", self.run_text(script)[0][0])
 
     def test_numpy_draws_other_numbers_in_each_call(self):
         script = """

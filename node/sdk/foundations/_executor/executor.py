@@ -25,8 +25,9 @@ _JOBS_PER_SLOT, _JOBS_MIN = 8, 32
 class Executor(concurrent.futures.Executor):
     """Runs calls of functions as jobs of the cluster, like a `concurrent.futures.ProcessPoolExecutor`.
 
-    The jobs get a copy of the working directory as it is when the executor is created. An idle executor reserves
-    nothing. A call whose node is lost runs again. ``docs/guides/executor.md`` in the repository has the details.
+    The jobs get a copy of the working directory as it is when the executor is created. The files that a call writes
+    come back with its result. An idle executor reserves nothing. A call whose node is lost runs again.
+    ``docs/guides/executor.md`` in the repository has the details.
 
     :param max_workers: maximum number of jobs at a time. The default is as many as fit.
     :param initializer: a function that each job calls with `initargs` before its calls. If it raises, they fail.
@@ -65,7 +66,7 @@ class Executor(concurrent.futures.Executor):
         if not worker.is_loading_script():
             options.update(initializer=initializer, initargs=initargs)
             sender = submitter.Submitter("Executor", dict(options, cpus=cpus, gpus=gpus, memory=memory))
-            self._pool = Pool(sender, max_workers)
+            self._pool = Pool(sender, max_workers, fetches=True)
             # The calls of an executor that nobody refers to go on.
             weakref.finalize(self, self._pool.close).atexit = False  # type: ignore[misc]
 

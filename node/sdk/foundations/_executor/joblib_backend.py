@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 import time
 from contextlib import suppress
-from typing import Any, Callable, Dict, List, Optional, Set, Tuple
+from typing import Any, Callable, Dict, List, Optional
 
 import joblib
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
-from .. import _console
 from .._cache.storage import container
 from .._functions import pickler
 from .._jobs import submit_options
@@ -21,7 +19,6 @@ from .pool import JobFuture, Pool
 
 _CALLER = "parallel_config"
 _INITIALIZER = ("initializer", "initargs")
-_COMPARED_FILES_MAX = 2000
 
 
 def run_batch(batch: Callable[[], Any]) -> Any:
@@ -31,12 +28,7 @@ def run_batch(batch: Callable[[], Any]) -> Any:
 
 
 def run_with_arrays(batch: Callable[[], Any], arrays: List[Any]) -> Any:
-    """Also returns, for each array, the positions and the values of the items that the calls have changed.
-
-    The last part is a file that they have written, if there is one.
-    """
-    directory = os.getcwd()
-    before = _files(directory)
+    """Also returns, for each array, the positions and the values of the items that the calls have changed."""
     copies = [array.copy() for array in arrays]
     results, seconds = run_batch(batch)
     changes = []
@@ -44,20 +36,7 @@ def run_with_arrays(batch: Callable[[], Any], arrays: List[Any]) -> Any:
         # Bytes are compared, because NaN differs from itself.
         places = (array.view(f"V{array.itemsize}") != copy.view(f"V{array.itemsize}")).nonzero()
         changes.append((places, array[places]))
-    return results, seconds, changes, min(_files(directory) - before, default=("",))[0]
-
-
-def _files(directory: str) -> Set[Tuple[str, int]]:
-    """The files with their times. A batch is short, so the search ends early in a large directory."""
-    found: Set[Tuple[str, int]] = set()
-    for folder, inner, names in os.walk(directory):
-        inner[:] = sorted(name for name in inner if name != "__pycache__" and name[0] != ".")
-        for path in (os.path.join(folder, name) for name in names):
-            with suppress(OSError):
-                found.add((path[len(directory) + 1 :], os.lstat(path).st_mtime_ns))
-        if len(found) > _COMPARED_FILES_MAX:
-            break
-    return found
+    return results, seconds, changes
 
 
 def _mapped_arrays(batch: Any) -> List[Any]:
@@ -97,7 +76,6 @@ class FnodeBackend(AutoBatchingMixin, ParallelBackendBase):
         self._options = submit_options.check(_CALLER, options)
         self._pool: Optional[Pool] = None
         self._limit: Optional[int] = None
-        self._has_named_file = False
         # As with joblib's own processes, an array must not change during a call of `Parallel`.
         self._memo = pickling.Memo()
         # The duration of the batch whose callback runs in this thread.
@@ -126,7 +104,7 @@ class FnodeBackend(AutoBatchingMixin, ParallelBackendBase):
         """Errors go into the future, because joblib also calls this in callbacks, where nobody would see them."""
         try:
             if self._pool is None:
-                self._pool = Pool(self._submitter(), self._limit, archives=True)
+                self._pool = Pool(self._submitter(), self._limit, archives=True, fetches=True)
             pool, arrays = self._pool, _mapped_arrays(func)
             tasks = pool.submitter.pack(run_with_arrays, [[((func, arrays), {})]], self._memo)
             (future,) = pool.add(tasks, is_batch=False)
@@ -151,10 +129,7 @@ class FnodeBackend(AutoBatchingMixin, ParallelBackendBase):
 
     def retrieve_result_callback(self, out: JobFuture) -> Any:
         """The results of a batch that has ended. Its changes of mapped arrays are made here, too."""
-        results, self._last.seconds, changes, file = out.result()
-        if file and not self._has_named_file:
-            self._has_named_file = True
-            _console.warning(f"Files that calls write stay in their jobs. For {file}, run: fnode job get {out.job_id}")
+        results, self._last.seconds, changes = out.result()
         for array, (places, values) in zip(vars(out).pop("arrays", ()), changes):
             array[places] = values
         return results

@@ -37,6 +37,11 @@ def file_of(rank: int) -> str:
     return FILE.replace(".", f"-{rank}.") if rank else FILE
 
 
+def is_file(path: str) -> bool:
+    """Whether an output is the outcome of a process."""
+    return path.startswith("foundations_result") and path.endswith(".pkl") and "/" not in path
+
+
 def write(path: str, results: List[Any], error: Optional[BaseException]) -> None:
     """:raises RemoteException: a result cannot be pickled, and there is no `error`."""
     failure = None if error is None else _describe(error)

@@ -16,7 +16,7 @@ from typing import Any, Dict, List, Optional, Set, Tuple
 from .. import _client, _console
 from .._errors import DaemonError, NotFoundError, RemoteException
 from .._jobs.deployment import _retry
-from . import outcome, submitter
+from . import files, outcome, submitter
 from .submitter import Submitter, Task
 from .watch import DELETED, ENDED, Watch
 
@@ -56,10 +56,14 @@ class _Entry:
 
 
 class Pool:
-    """Runs tasks, at most `limit` at a time. With `archives`, jobs that have completed are hidden in lists."""
+    """Runs tasks, at most `limit` at a time. With `archives`, jobs that have completed are hidden in lists.
 
-    def __init__(self, sender: Submitter, limit: Optional[int], archives: bool = False) -> None:
+    With `fetches`, the files that a task has written are in the caller's directory when its future is done.
+    """
+
+    def __init__(self, sender: Submitter, limit: Optional[int], archives: bool = False, fetches: bool = False) -> None:
         self.submitter = sender
+        self._fetches = fetches and sender.has_files
         self._limit, self._archives = limit or sys.maxsize, archives
         self._changed = threading.Condition()
         # Each unfinished entry waits, or has a job, or gets its result at this moment.
@@ -275,6 +279,9 @@ class Pool:
             results, error = outcome.read(job, state)
             if error is None and state == "failed" and self.submitter.has_ranks:
                 results, error = [], RemoteException(f"another rank of the call has failed; see fnode job show {job}")
+            if self._fetches and state in ("completed", "failed") and not isinstance(error, outcome.LostError):
+                failure = files.bring_back(job, self.submitter.directory)
+                error = error or failure
         except NotFoundError:
             results, error = [], RemoteException(f"job {job} was deleted before its result was read")
         except DaemonError:

@@ -13,7 +13,7 @@ import time
 import zlib
 from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple, Union
 
-from .. import _client, _console, _program, _shell
+from .. import _client, _console, _shell
 from .._cache.storage import container
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
 from .._functions import EXACT_OPTION, FORMAT_OPTION
@@ -21,7 +21,6 @@ from .._functions.project import Project
 from .._functions.sending import Shipment
 from .._jobs import submit_options
 from .._jobs.deployment import _retry
-from .._jobs.submit import submission
 from .._sweeps import shipping
 from . import pickling, worker
 from .arguments import ArgumentStore
@@ -89,10 +88,10 @@ class Submitter:
         elif "warm" not in options:
             words.insert(0, "--env=FNODE_WARM=auto")
         words[:0] = FORMAT_OPTION, EXACT_OPTION
-        self._project = Project(os.getcwd(), has_files=not options.get("no_bundle"))
-        body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)
+        self.directory, self.has_files = os.getcwd(), not options.get("no_bundle")
+        self._project = Project(self.directory, has_files=self.has_files)
         self._prepared_with = dict(os.environ)
-        self.job: Dict[str, Any] = _program.request("prepare", os.curdir, body)
+        self.job: Dict[str, Any] = shipping.prepare_module(["python", "-m", __package__], words, values)
         # This default would replace the PYTHONPATH of the node, and ``python -m`` searches the directory anyway.
         if self.job["env"].get("PYTHONPATH") == ".":
             del self.job["env"]["PYTHONPATH"]

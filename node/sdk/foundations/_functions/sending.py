@@ -78,6 +78,8 @@ class Shipment:
         self._left_to_job: List[str] = []
         # The slot whose value is being examined, and what such values contain, by identity.
         self.examined: Optional[Slot] = None
+        # The globals with a memmap that is open for writing.
+        self.mapped: Set[Slot] = set()
         self.in_globals: Dict[int, Any] = {}
         # The parameters of torch in the values, and whether a global has one of them, too.
         self.parameters: Dict[int, Any] = {}
@@ -240,6 +242,9 @@ class Shipment:
             values.update((slot, self._examine(slot, failures)) for slot in slots)
         for slot, error in failures.items():
             self._check_left_behind(slot, error)
+        for slot in filter(self._slots.get, sorted(self.mapped)):
+            remedy = "open it with mode='r', or pass it as an argument to the backend of joblib"
+            raise SubmissionError(f"jobs would write to a copy of the global memmap `{slot[1]}`; {remedy}")
         self._warn_of_settings()
         sent = [
             (slot, self._with_submodules(it), self._facts(slot, it))
@@ -454,9 +459,7 @@ class _CallPickler(pickler.Pickler):
         elif issubclass(cls, pathlib.Path) and shipment.project.relative(str(value)) is not None:
             return pathlib.Path, (str(value),)
         elif shipment.examined and cls.__name__ == "memmap" and value.mode in ("r+", "w+"):
-            _console.warning_once(
-                f"Jobs get a copy of the memmap `{shipment.examined[1]}`. What they write there is lost."
-            )
+            shipment.mapped.add(shipment.examined)
         return super().reducer_override(value)
 
 
