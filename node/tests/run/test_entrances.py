@@ -112,7 +112,8 @@ class Experiment:
 
     def add_save(self):
         """The command line and the laptop each have their own record of fetches."""
-        words = "run", "--cpus=0.1", "--checkpoint=outputs", "--", "sh", "-c", "echo 0.1 > outputs/state"
+        script = "mkdir -p outputs; echo 0.1 > outputs/state; python3 probe.py --help"
+        words = "run", "--cpus=0.1", "--env=REPORT=", "--", "sh", "-c", script
         self.case.fnode(*words)
         self.case.lab.run("desk", *words, cwd=self.directory)
 
@@ -160,11 +161,7 @@ class Entrances(desk_case.DeskCase):
         experiment, expected = user.experiment, dict(by_hand)
         if experiment.has_save and entrance.is_many:
             del expected["outputs/state"]
-            self.assertRegex(user.said, r"without the checkpoint in outputs, which was fetched from job [0-9a-f]{8}-")
-        elif experiment.has_save:
-            self.assertRegex(user.said, r"checkpoint \(outputs/state\) of job [0-9a-f]{8}-.*--files '!/outputs'")
-        else:
-            self.assertNotRegex(user.said, "a checkpoint|the checkpoint in")
+        self.assertNotRegex(user.said, "a checkpoint|the checkpoint in")
         self.assertEqual(seen, expected)
 
     def compare_variables(self, entrance, user, by_hand, seen):

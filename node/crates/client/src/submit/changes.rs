@@ -55,7 +55,7 @@ pub async fn change(
     let was_array = !job.array.is_empty();
     given.apply(job);
     if dir.is_none() && work == WorkKind::Job && !was_array && !job.array.is_empty() {
-        let left_out = earlier_results::of_new_array(client, job).await;
+        let left_out = earlier_results::of_new_array(client, job).await?;
         if !left_out.is_empty() {
             job.files.extend(left_out);
             given = given.then(&of_values(job.files.iter().map(|pattern| ("files", pattern.as_str())))?);

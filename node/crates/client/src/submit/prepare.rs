@@ -75,7 +75,7 @@ impl Preparation {
 
         let Some(dir) = dir else {
             job.add_shell(variables::store(client, job, None).await?);
-            messages.warn(local::saves::warnings(job, &Manifest::default(), &Default::default()));
+            messages.warn(local::saves::warnings(job, &Manifest::default()));
             return Ok(None);
         };
 
@@ -87,8 +87,9 @@ impl Preparation {
         // 3. The node stores the variables of the shell.
         job.add_shell(variables::store(client, job, Some((dir, directory.files()))).await?);
 
-        // 4. Trials and the jobs of an array lose the checkpoints that were fetched from other jobs.
-        messages.warn(earlier_results::apply(client, dir, &mut files, job, work).await);
+        // 4. Trials and the jobs of an array lose what their program has written in other jobs.
+        earlier_results::apply(client, dir, &mut files, job, work).await?;
+        messages.warn(local::saves::warnings(job, &files));
 
         // 5. The node gets the files that it lacks. They show which Python environment the job needs.
         let sent = directory.send(client, files, job, messages, self.is_quiet).await?;

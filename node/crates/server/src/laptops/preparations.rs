@@ -1,9 +1,8 @@
 //! Applies the rules for earlier results and hidden files to the bundle of a laptop. They are those of
 //! `client/src/submit/prepare.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use api::job::origin::WritersRequest;
 use api::submit::laptop::{PreparationRequest, PreparationResponse};
 use axum::Json;
 use daemon::NodeHandle;
@@ -11,14 +10,11 @@ use local::hidden_files::{self, JobInput};
 use local::saves::{self, FetchedResults};
 use local::selection::Selection;
 use proto::model::blob::FileKind;
-use proto::model::job_options::JobOptions;
 use proto::{Manifest, ManifestFile};
 
 use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::handlers::jobs::origin;
-use crate::lookup::{job_id, job_records};
-use crate::submission::{bundle_of, reuse::text_of};
+use crate::submission::{bundle_of, earlier, reuse::text_of};
 use crate::writers::WriterIndex;
 
 pub(super) async fn answer(
@@ -31,13 +27,8 @@ pub(super) async fn answer(
     let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
     let mut fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
     let is_many = is_sweep || !job.array.is_empty();
-    let unknown = saves::of_unknown_origin(&job, &all, &fetched);
-    if is_many && !unknown.is_empty() {
-        let request = WritersRequest { files: unknown, project: String::new() };
-        fetched.files.extend(origin::of_files(index, ValidJson(request)).await?.0.jobs);
-    }
-    for origin in BTreeSet::from_iter(fetched.files.values()) {
-        fetched.options.extend(options_of(&node, origin).await.map(|options| (origin.clone(), options)));
+    if saves::concerns(&job, is_many) {
+        earlier::complete_origins(&node, &index, &job, &all, &mut fetched).await?;
     }
     for input in hidden_files::compared_inputs(&job) {
         compare(&node, &all, &input).await?;
@@ -46,18 +37,13 @@ pub(super) async fn answer(
         let read = |path: &str| text_of(&node, &all, path);
         let chosen = Selection::of(all.clone(), &job, &read)?.files;
         let mut files = chosen.clone();
-        let warnings = Vec::from_iter(saves::apply(&job, is_many, &mut files, &fetched));
+        saves::apply(&job, is_many, &mut files, &fetched)?;
+        let warnings = saves::warnings(&job, &files);
         let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
         let left_out = left_out.collect();
         Ok::<_, ApiError>(Json(PreparationResponse { left_out, warnings }))
     })
     .await
-}
-
-/// `None` if the job was deleted, or belongs to another cluster.
-async fn options_of(node: &NodeHandle, job: &str) -> Option<JobOptions> {
-    let (group, _) = job_records(node, job_id(node, job).await.ok()?).await.ok()?;
-    Some(JobOptions::clone(&group.submitted?.spec.options))
 }
 
 async fn compare(node: &NodeHandle, files: &Manifest, input: &JobInput) -> Result<(), ApiError> {

@@ -10,8 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use exec::protocol::LOG_MODE;
 use proto::checkpoint::files::{inside, merged, placed, prefixed};
-use proto::directory::private::PRIVATE_FILE;
-use proto::directory::{MODES_FILE, beside};
+use proto::directory::{MODES_FILE, beside, is_metadata_file};
 use proto::model::blob::{FileKind, os_path};
 use proto::model::codec;
 use proto::model::job::StartFailure;
@@ -57,7 +56,8 @@ pub(super) async fn unpack(
     let (bundle, versions) = (run.spec.bundle.map(|it| it.manifest), proto::version::inputs(&run.spec));
     let (all, beside, modes, shared) = Default::default();
     let mut start = StartFiles { jobs, run, all, beside, modes, shared, linked: Vec::new() };
-    if earlier.sources.is_empty() && versions.is_empty() && run.spec.options.writes.is_none() {
+    let has_changes = earlier.changes != Manifest::default();
+    if earlier.sources.is_empty() && !has_changes && versions.is_empty() && run.spec.options.writes.is_none() {
         let Some(id) = bundle else { return Ok((start.shared, None)) };
         start.fill(id, false).await?;
         return Ok((start.shared, sources_of_bundle(jobs, id).await?));
@@ -126,16 +126,18 @@ impl StartFiles<'_> {
             self.modes
                 .extend(modes.into_iter().filter(|it| pattern.matches(&it.0)).map(|(path, mode)| (place(path), mode)));
         }
-        let (files, others): (_, Vec<_>) = all
-            .files
-            .into_iter()
-            .partition(|it| pattern.matches(&it.path) && ![MODES_FILE, PRIVATE_FILE].contains(&&*it.path));
+        let (files, others): (_, Vec<_>) =
+            all.files.into_iter().partition(|it| pattern.matches(&it.path) && !is_metadata_file(&it.path));
         Ok((Manifest { files, removed: Vec::new() }, others.into_iter().map(|file| file.path).collect()))
     }
 
     /// Adds the outputs that appear where they were written. Returns those of each job.
     async fn add_in_place(&mut self, earlier: &EarlierOutputs) -> Result<Vec<(Input, Manifest)>, StartFailure> {
         let (mut inputs, mut added) = (Manifest::default(), Vec::new());
+        for input in &earlier.needed {
+            added.push((input.clone(), self.select(input).await?.0));
+        }
+        self.all = Manifest { removed: Vec::new(), ..merged(&self.all, &earlier.changes) };
         for (job, input, source) in earlier.sources.iter().filter(|(_, input, _)| input.is_in_place()) {
             let (mut all, step) = (Manifest::default(), &input.step);
             for (_, record) in &source.jobs {
