@@ -33,12 +33,11 @@ class Submission(ProjectCase):
 
     def test_files_without_packages_define_no_environment_and_ignored_ones_are_named(self):
         self.start("a")
-        self.write(
-            {"pyproject.toml": "[tool.ruff]\n", "requirements.txt": "# none\r\n".encode("utf-16"), "Pipfile": ""}
-        )
+        self.write({"pyproject.toml": "[tool.ruff]\n", "requirements.txt": "# none\r\n".encode("utf-16")})
+        self.write({"requirements-dev.txt": "tinya\n"})
         output = self.python("print('got', 1)")
         self.assertIn("got 1", output)
-        self.assertIn("no packages are installed; ignored: Pipfile (", output)
+        self.assertIn("the job gets your active Python; ignored: requirements-dev.txt (", output)
         self.assertIn("has no file other.txt", self.python("", "--packages", "other.txt"))
         self.write({"requirements.txt": "tinya @ file:///no/conda-bld/tinya_17/work\n"})
         self.assertRegex(self.python(""), "could not be built: .*in a conda environment.*--active-env")
@@ -53,18 +52,14 @@ class Submission(ProjectCase):
 
     def test_usual_slips_get_their_hint(self):
         self.start("a")
-        self.write({"run.sh": "#!/bin/sh\r\ntrue\r\n", "a.ipynb": "{}", "../common/helpers.py": ""})
+        self.write({"run.sh": "#!/bin/sh\r\ntrue\r\n", "a.ipynb": "{}"})
         (self.project / "run.sh").chmod(0o755)
         for command, hint in [
             (["python train.py --lr 1"], "failed: .*sh -c 'LINE'"),
-            (["true", "&&", "true"], "warning: no shell reads the command"),
             (["SEED=1", "python", "train.py"], "failed: .*--env NAME=VALUE"),
             (["./run.sh"], "failed: .*Windows line ends"),
-            (["bash", "run.sh"], "warning: run.sh has Windows line ends"),
             (["a.ipynb"], "failed: .*jupyter execute"),
-            (["python", "a.ipynb"], "warning: .*jupyter execute"),
-            (["python", "-c", "import common.helpers"], "../common is outside the submitted directory"),
-            (["python", "-c", "import helpers"], "../common/helpers is outside the submitted directory"),
         ]:
             with self.subTest(command):
                 self.assertRegex(self.fnode("submit", "--follow", "--", *command), hint)
+        self.assertIn("no shell reads the command", self.lab.refused("a", "submit", "--", "true", "&&", "true"))

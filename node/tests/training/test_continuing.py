@@ -53,9 +53,8 @@ class Generated(ContinuingCase):
             stops = {"1": stops[rng.choice("12")]}
         self.write("changes.py", pathlib.Path(changes.__file__).read_text())
         self.write("plan.json", json.dumps({"steps": steps, "stops": stops, "ranks": ranks, "turns": str(turns)}))
-        job = self.submit(
-            "python3 changes.py plan.json", "--retries", "2", *(["--nodes", str(ranks)] if ranks > 1 else []), *options
-        )
+        nodes = ["--nodes", str(ranks), *([] if "--shared-directory" in options else ["--separate-directories"])]
+        job = self.submit("python3 changes.py plan.json", "--retries", "2", *(nodes if ranks > 1 else []), *options)
         for attempt in stops:
             until(
                 lambda attempt=attempt: (turns / attempt / "stopped").exists() or self.job(job)["state"] == "failed",
@@ -113,21 +112,13 @@ class Paths(ContinuingCase):
                 self.result(self.resume(job, "--fresh")), {"saves/last.pt": "1\nbest\n", "best.pt": "best\n"}
             )
 
-    def test_a_submitted_save_is_named_and_stays_removed(self):
+    def test_a_submitted_save_stays_removed(self):
         self.start("a")
         self.write("old/1.pt", "1")
-        self.write("empty/.gitkeep", "")
-        for path in ("old", "old/1.pt", ".", "empty", "new.pt"):
-            said = self.fnode("submit", "--checkpoint", path, "--", "true").stderr
-            self.assertEqual("already has a checkpoint (old/1.pt)" in said, path not in ("empty", "new.pt"), said)
-        job = self.submit(
-            "[ $FNODE_ATTEMPT = 3 ] && exec ls old; mv old/* old/after-$FNODE_ATTEMPT; exit 1",
-            "--checkpoint",
-            ".",
-            "--retries",
-            "2",
-        )
-        self.assertEqual((self.result(job), self.lines(job)), ({"old/after-2": "1"}, ["after-2"]))
+        script = "[ $FNODE_ATTEMPT = 3 ] && exec ls old; mv old/* old/after-$FNODE_ATTEMPT; exit 1"
+        for path in ".", "old":
+            job = self.submit(script, "--checkpoint", path, "--retries", "2")
+            self.assertEqual((self.result(job), self.lines(job)), ({"old/after-2": "1"}, ["after-2"]))
 
 
 @pytest.mark.thorough
@@ -264,4 +255,5 @@ class SeparateDirectories(ContinuingCase):
         saved = {"out/run/2/0": "2\n", "out/run/2/1": "2\n", "out/same": "0\n"}
         self.assertEqual(self.result(job), {**saved, "rank-1/out/same": "1\n", "rank-1/out/other/1": "1\n"})
         self.assertIn("--shared-directory", self.ok("logs", job))
-        self.assertIn("--shared-directory", self.fnode("submit", *TWO, "--", "true").stderr)
+        undecided = self.lab.json("a", "submit", "--nodes", "2", "--", "true", cwd=self.project)["id"]
+        self.assertIn("--shared-directory", self.lab.json("a", "job", "show", undecided)["options"])

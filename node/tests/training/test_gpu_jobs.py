@@ -117,18 +117,8 @@ class GpuJobs(NodesCase):
         self.assertEqual("C compiler" in found["a: compiler"]["text"].partition("fails")[2], not shutil.which("clang"))
 
     @pytest.mark.gate
-    def test_code_that_picks_gpus_is_warned_and_torchrun_gets_its_port_ranks_and_threads(self):
+    def test_torchrun_gets_its_port_ranks_and_threads(self):
         self.start_with_gpus(2)
-        self.write("picks.py", "import os\nos.environ['CUDA_VISIBLE_DEVICES'] = '1'\n")
-        self.write("plain.py", "device = 'cuda'\n")
-        self.write("run.sh", "python3 picks.py\n")
-        for line, warning in {
-            "--gpus 1 -- sh run.sh": "sets CUDA_VISIBLE_DEVICES",
-            "-- python3 -m picks": "sets CUDA_VISIBLE_DEVICES",
-            "-- python3 plain.py": "add --gpus 1",
-        }.items():
-            self.assertIn(warning, self.fnode("submit", "--wait", *line.split()).stderr)
-        self.assertNotIn("warning", self.fnode("submit", "--wait", "--gpus", "1", "--", "python3", "plain.py").stderr)
         self.write("torchrun", "#!/bin/sh\nenv\n")
         (self.project / "torchrun").chmod(0o755)
         ports = set()
@@ -160,12 +150,13 @@ class GpuJobs(NodesCase):
         self.ended(first)
         self.printed(self.submit(load.format(0)), "builds")
 
-    def test_srun_warns_that_the_tasks_of_an_mpi_program_do_not_meet(self):
+    def test_srun_refuses_an_mpi_program_whose_tasks_would_not_meet(self):
         self.start("a")
         self.write("job.sh", "#!/bin/bash\n#SBATCH -n 2\nsrun python3 ranks.py\n")
-        for code, is_warned in (("if False: from mpi4py import MPI", True), ("pass", False)):
+        for code, is_refused in (("if False: from mpi4py import MPI", True), ("pass", False)):
             self.write("ranks.py", code)
-            self.assertEqual("rank 0 of 1" in self.ok("submit", "--follow", "--sbatch", "job.sh"), is_warned)
+            done = self.lab.call("a", "submit", "--follow", "--sbatch", "job.sh", cwd=self.project)
+            self.assertEqual(("rank 0 of 1" in done.stdout + done.stderr, done.returncode != 0), (is_refused,) * 2)
 
     @pytest.mark.gate
     def test_a_job_without_a_memory_reservation_is_killed_first(self):

@@ -46,12 +46,12 @@ class OneNode(ResultsCase):
         self.assertEqual(
             texts(self.get(job)), {"best.pt": "saved", "artifacts/clash.txt": "saved", "clash.txt": "written"}
         )
-        self.ok("job", "get", job, "best.pt", "README", "--to", to := self.lab.base / "named")
+        self.ok("job", "get", job, "best.pt", "README", "--whole", "--to", to := self.lab.base / "named")
         self.assertEqual(texts(to), {"best.pt": "saved", "README": "a project"})
-        for name, maker, text in ("best.pt", job, "saved"), ("README", "", "a project"):
-            self.assertEqual(self.answer("model", "add", "m", "--from-job", job, name)["version"]["job"], maker)
-            self.ok("model", "get", "m", "--to", to := self.lab.base / f"model-{name}")
-            self.assertEqual(texts(to), {name: text})
+        self.assertEqual(self.answer("model", "add", "m", "--from-job", job, "best.pt")["version"]["job"], job)
+        self.ok("model", "get", "m", "--to", to := self.lab.base / "model")
+        self.assertEqual(texts(to), {"best.pt": "saved"})
+        self.assertIn("has not written it", self.fnode("model", "add", "m", "--from-job", job, "README").stderr)
 
     def test_a_running_job_has_the_list_that_it_will_have(self):
         flag = self.lab.shared / "flag"
@@ -251,8 +251,8 @@ class TwoNodes(ResultsCase):
         self.assertEqual([(job["node"]["name"], job["nodes"]) for job in jobs], [("b", [jobs[0]["node"]["id"]])] * 2)
         self.lab.run("b", "pause")
         done = self.lab.execute([str(program), "deploy"], {"FNODE_HOME": self.lab.home("b")}, cwd=self.project)
-        self.assertIn("the node of this machine takes no jobs", done.stdout + done.stderr)
-        self.assertEqual((done.returncode, self.answer("jobs", node="b")["jobs"][0]["node"]["name"]), (0, "a"))
+        self.assertIn("must run on this machine, but its node takes no jobs", done.stdout + done.stderr)
+        self.assertEqual((done.returncode > 0, len(self.answer("jobs", node="b")["jobs"])), (True, 2))
 
     def test_a_local_job_of_foundations_leaves_only_a_node_that_is_too_small(self):
         self.lab.start("small", "--cpus", "1", "--memory", "400MiB", "--gpus", "0")

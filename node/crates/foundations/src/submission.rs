@@ -25,6 +25,7 @@ use client::project;
 use client::submit::prepare::WorkKind;
 use yaml::ConfigError;
 
+pub(crate) const LENIENT: &str = "--environment=lenient";
 const STARTED: &str = "Job submission started. Ctrl-C to cancel.";
 
 /// Sizes of a bundle, in megabytes, above which a warning is printed, with their descriptions.
@@ -50,6 +51,9 @@ pub(crate) struct Submission {
     /// Further options of `fnode submit`, each as `--name=value`.
     #[serde(default)]
     pub(crate) options: Vec<String>,
+    /// Whether the directory is only where the caller stands. The job then gets the repository around it.
+    #[serde(skip)]
+    pub(crate) is_here: bool,
 }
 
 /// What the job runs, and which configuration belongs to it.
@@ -91,6 +95,7 @@ pub(crate) struct SubmittedJob {
 #[derive(Debug, PartialEq)]
 struct JobRequest {
     directory: PathBuf,
+    is_here: bool,
     project: String,
     params: Option<AtlasParams>,
     memory_bytes: u64,
@@ -126,7 +131,14 @@ impl JobRequest {
         if self.options.iter().any(|option| option.starts_with("--image=")) {
             self.options.push("--no-entrypoint".to_owned());
         } else if let Some(image) = &self.image {
-            self.options.extend(crate::worker_image::options(image, has_engine, console)?);
+            self.options.extend(crate::worker_image::options(image, has_engine, is_lenient(&self.options), console)?);
+        }
+        // As in Foundations, the requirements are installed on top of an image.
+        let is_chosen = |option: &String| ["--packages", "--no-env", LENIENT].iter().any(|it| option.starts_with(it));
+        if self.options.iter().any(|option| option.starts_with("--image=")) && !self.options.iter().any(is_chosen) {
+            let list =
+                ["requirements.txt", "config/requirements.txt"].into_iter().find(|it| self.directory.join(it).exists());
+            self.options.extend(list.map(|list| format!("--packages={list}")));
         }
         Ok(self)
     }
@@ -142,6 +154,7 @@ impl Submission {
             process_stores: ObjectStores::default(),
             params: None,
             options: Vec::new(),
+            is_here: false,
         }
     }
 
@@ -162,7 +175,8 @@ impl Submission {
         request.place(client, task.chosen(config.as_deref()), console).await?;
         let args = arguments(&request)?;
         let mut prepared = submit::request(&args)?;
-        let sent = client::submit::prepare_job(client, &mut prepared, args.files(), WorkKind::Sweep, false).await?;
+        let sent =
+            client::submit::prepare_job(client, &mut prepared, args.top()?.as_deref(), WorkKind::Sweep, false).await?;
         add_root_to_python_path(&mut prepared);
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
@@ -239,7 +253,7 @@ impl Submission {
     /// Adds the values from `job.config.yaml` and the defaults.
     fn into_request(self, directory: &Path, stores: ObjectStores, console: Console) -> Result<JobRequest, AtlasError> {
         let directory = check_directory(directory)?;
-        let config = read_config(&directory, console)?;
+        let config = read_config(&directory, is_lenient(&self.options), console)?;
         let values = self.values.or(config.values.clone()).or(self.process_values);
         let is_stages = matches!(self.task, AtlasTask::Stages { .. });
         let of_options = self.options.iter().rev().find_map(|option| option.strip_prefix("--project="));
@@ -264,6 +278,7 @@ impl Submission {
             environment: environment(config, std::env::var(CACHE_MODE).is_ok_and(|mode| !mode.is_empty())),
             stores,
             options: self.options,
+            is_here: self.is_here,
             directory,
         })
     }
@@ -342,6 +357,10 @@ fn split_command(text: &str) -> Result<Vec<String>, AtlasError> {
     Ok(words.iter().map(|word| word.replace(HIDDEN_HASH, "#")).collect())
 }
 
+pub(crate) fn is_lenient(options: &[String]) -> bool {
+    options.iter().any(|option| option == LENIENT)
+}
+
 fn check_directory(given: &Path) -> Result<PathBuf, AtlasError> {
     let directory = absolute(given);
     if directory.is_dir() {
@@ -352,9 +371,12 @@ fn check_directory(given: &Path) -> Result<PathBuf, AtlasError> {
 }
 
 /// Reads `job.config.yaml` in the directory of a job, and prints the warnings about it.
-pub(crate) fn read_config(directory: &Path, console: Console) -> Result<JobConfig, ConfigError> {
+pub(crate) fn read_config(directory: &Path, is_lenient: bool, console: Console) -> Result<JobConfig, ConfigError> {
     let mut warnings = Vec::new();
     let config = job_config::read(directory, &mut warnings);
+    if let Some(refusal) = config.as_ref().ok().and_then(|config| config.refusal.clone()).filter(|_| !is_lenient) {
+        return Err(ConfigError(refusal));
+    }
     warnings.iter().for_each(|warning| console.warning(warning));
     config
 }
@@ -435,7 +457,7 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
         client.home().display()
     ));
     let mut job = submit::request(&args)?;
-    let sent = client::submit::prepare_job(client, &mut job, args.files(), WorkKind::Job, false).await?;
+    let sent = client::submit::prepare_job(client, &mut job, args.top()?.as_deref(), WorkKind::Job, false).await?;
     add_root_to_python_path(&mut job);
     let submitted = submit::submitted(client::submit::post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref());
     if !submitted.answer.warning.is_empty() {
@@ -460,9 +482,6 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
         ("project", Some(request.project.clone())),
         ("gpus", (request.gpus > 0).then(|| request.gpus.to_string())),
         ("memory", (request.memory_bytes > 0).then(|| format!("{}B", request.memory_bytes))),
-        // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
-        // not stop a job.
-        ("environment", Some("lenient".to_owned())),
         ("archive", request.stores.archive.clone()),
         ("cache-store", request.stores.cache_store.clone()),
         ("params", request.params.as_ref().and_then(AtlasParams::for_log).cloned()),
@@ -474,7 +493,8 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     let options = of_values(configured.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))))?
         .then(&of_words(&given)?);
     let mut args = SubmitArgs {
-        dir: Some(request.directory.clone()),
+        dir: (!request.is_here).then(|| request.directory.clone()),
+        here: Some(request.directory.clone()),
         command: request.command.clone(),
         options,
         ..SubmitArgs::default()
@@ -639,6 +659,7 @@ mod tests {
     #[test]
     fn an_invalid_submission_gives_a_single_line() {
         let request = |project: &str| JobRequest {
+            is_here: false,
             stores: ObjectStores { archive: Some("s3://lab/x".to_owned()), cache_store: None },
             directory: PathBuf::from("/x"),
             project: project.to_owned(),

@@ -64,12 +64,31 @@ pub struct Choices {
     /// The job is of `fnode run`. It can get Ctrl-C, and its outputs may have [`proto::directory::MODES_FILE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_run: bool,
-    /// When the files were edited that have changed in the last seconds. See `blobs::DirSurvey::recent_edits`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub recent_edits: BTreeMap<String, i64>,
     /// In a rerun of some jobs of an array: the id of that array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs: Option<String>,
+    /// The folder of the repository in which the user stood, if no directory was named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
+    /// The content id of the standard input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standard_input: Option<String>,
+    /// The user has sent standard output and standard error to different files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_separate_streams: bool,
+    /// The inode of the user's home, and when it was made, in nanoseconds. A node with another home keeps what the job
+    /// writes there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<(u64, Option<u64>)>,
+    /// In the job of a step: the ids of the jobs of the steps that it needs directly.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<String>,
+    /// In a step with a `dir` of its own: a name for that directory. Only steps with the same one pass files on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_directory: Option<String>,
+    /// In a step: its `files` may name what earlier steps write without declaring it. Its worker checks them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_files: bool,
 }
 
 impl Choices {
@@ -149,10 +168,7 @@ impl SubmitRequest {
         let rule = Some(rule).filter(|&rule| environment.is_none() && rule != EnvironmentRuleOption::Exact);
         (self.bundle, self.environment, self.checkout) = (bundle, environment, checkout);
         let packages = Some(asked).filter(|asked| holds && *asked != self.evident_packages());
-        Choices::edit(&mut self.env, |it| {
-            (it.packages, it.rule, it.files_unix_ms) = (packages, rule, None);
-            it.recent_edits.clear();
-        });
+        Choices::edit(&mut self.env, |it| (it.packages, it.rule, it.files_unix_ms) = (packages, rule, None));
     }
 
     #[must_use]

@@ -11,16 +11,17 @@ use proto::directory::{FETCHED_MARK, is_metadata_file};
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
 pub(crate) use super::modes::Modes;
+use super::typed_paths::{self, JobPaths};
 use crate::args::GetArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
 use api::blob::{OutputFile, Outputs};
-use api::error::ErrorCode;
+use api::error::{ErrorBody, ErrorCode};
 use api::job::JobDetails;
 use client::error::CliError;
 use client::fetch::merge::Merge;
 use client::fetch::place::{Aside, check_free, file_error};
-use client::fetch::{Got, WantedFiles, bring_back, copy, fetch_to_node, outputs};
+use client::fetch::{Got, WantedFiles, apply_changes, changes, copy, fetch_to_node, outputs};
 use client::find_job::find_job;
 use client::report::clean;
 use client::report::counted;
@@ -37,6 +38,11 @@ fn wanted_files(args: &GetArgs) -> WantedFiles<'_> {
 
 pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
+    let JobPaths { paths, from } = typed_paths::resolve(&mut client, &id, &args.paths).await?;
+    // `--to .` puts each file where the job has written it.
+    let is_here = args.to.as_deref() == Some(Path::new("."));
+    let to = from.filter(|_| is_here).map(|here| here.top).or(args.to.clone());
+    let args = &GetArgs { paths, to, ..args.clone() };
     for _ in 0..RESTARTS_MAX {
         // The temporary directory is removed at Ctrl-C.
         let Some(got) = crate::jobs::follow::interruptible(get_once(&mut client, &id, args, output.is_json())).await
@@ -59,7 +65,9 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
         return get_submitted(client, id, args, is_quiet).await.map(Some);
     }
     if let Some(merge) = merge_for(client, id, args).await? {
-        return bring_back(client, id, merge, is_quiet).await.map(Some);
+        let mut all = changes(client, id, is_quiet).await?;
+        all.files.retain(|file| !is_result_of_call(&file.path));
+        return apply_changes(client, all, merge, is_quiet).await.map(Some);
     }
     if args.paths.is_empty() {
         match outputs(client, id, wanted_files(args), is_quiet).await {
@@ -67,7 +75,8 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
             outputs => return get_stored(client, outputs?, args, is_quiet).await.map(Some),
         }
     }
-    let listed = list(client, id, &args.paths, args.paths.is_empty() && !args.whole).await?;
+    let listed = list(client, id, &args.paths, !args.whole).await?;
+    check_written(&listed, args)?;
     if let Some(attempt) = &listed.attempt {
         let dest = destination(&listed.job, args)?;
         let JobDetails { line, .. } = client.get(&format!("/jobs/{}", segment(id))).await?;
@@ -97,17 +106,40 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
     for path in &args.paths {
         fetch_to_node(client, &job, &query(&[("path", path.clone())]), is_quiet).await?;
     }
-    let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new() };
+    let times = client.get::<Outputs>(&format!("/jobs/{}/files", segment(&job))).await?.times;
+    let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new(), times };
     get_stored(client, outputs, args, is_quiet).await.map(Some)
+}
+
+/// Whether a call of an executor has stored its return value there. It is no file of the project.
+fn is_result_of_call(path: &str) -> bool {
+    path.strip_prefix("foundations_result")
+        .is_some_and(|rest| rest.strip_suffix(".pkl").is_some() && !rest.contains('/'))
+}
+
+/// Refuses a path at which the job has only submitted files. They may be the results of an earlier job.
+fn check_written(listed: &JobFiles, args: &GetArgs) -> Result<(), CliError> {
+    for path in &args.paths {
+        if !listed.files.iter().any(|entry| is_below(&entry.file, path)) {
+            let (job, yet) = (&listed.job, if listed.attempt.is_some() { " yet" } else { "" });
+            let hint = "for the files that it was submitted with, add --submitted";
+            return Err(CliError::Refused(ErrorBody::not_found(
+                format!("job {job} has not written {path}{yet}"),
+                hint,
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_below(file: &OutputFile, path: &str) -> bool {
+    let path = Path::new(path);
+    Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
 }
 
 async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
     destination(id, args)?;
     let mut sent = outputs(client, id, wanted_files(args), is_quiet).await?;
-    let is_below = |file: &OutputFile, path: &str| {
-        let path = Path::new(path);
-        Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
-    };
     if let Some(path) = args.paths.iter().find(|path| !sent.files.iter().any(|file| is_below(file, path))) {
         return Err(CliError::usage(format!("job {id} was submitted without {path}"), "name no PATH to get all files"));
     }
@@ -167,6 +199,8 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
         .find_map(|word| word.strip_prefix("--chdir="))
         .filter(|below| full.ends_with(below) && !full.join(below).is_dir());
     let root = below.and_then(|below| full.ancestors().nth(below.split('/').count())).or(dest).unwrap_or(&full);
+    let sent = client::directory::top::SentDirectory::of_job(root, &job)?;
+    let root = sent.top.as_path();
     let merge = Merge::new(client, &job, root, None).await?;
     let is_submitted = merge.is_submitted_directory()
         && client::directory::directories::of_job(&job.line.id)

@@ -89,7 +89,9 @@ pub(super) fn chosen(params: &BTreeMap<String, String>, names: &BTreeSet<String>
 
 async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, CliError> {
     let (name, project, dir) = (args.name.as_deref(), args.project.as_deref(), args.dir.as_deref());
-    let choices = Choices { params: &args.params, name, project, dir, steps: &args.steps, ..Choices::default() };
+    let is_here = args.here;
+    let choices =
+        Choices { params: &args.params, name, project, dir, is_here, steps: &args.steps, ..Choices::default() };
     let file = PipelineFile::read(&args.file, &choices)?;
     if args.dry_run {
         let (preview, text) = (file.request.clone(), show::preview_text(&file));
@@ -128,9 +130,12 @@ async fn present(
     let id = pipeline.line.id.clone();
     let exit = show::present(client.another(), pipeline, then, output).await?;
     if let Some(dir) = checkout.filter(|_| (then.wait || then.watch) && exit != Exit::Interrupted) {
-        let got = results::fetch(&mut client, &id, &dir, Merge::after_run, output.is_json()).await?;
-        if !output.is_json() && !got.is_empty() {
-            say(&format!("fnode: {}", results::summary(&got, &dir)));
+        let fetched = results::fetch(&mut client, &id, &dir, Merge::after_run, output.is_json()).await?;
+        if !output.is_json() && !fetched.got.is_empty() {
+            say(&format!("fnode: {}", results::summary(&fetched.got, &dir)));
+        }
+        if !fetched.is_whole && exit == Exit::Done {
+            return Ok(Exit::Failed);
         }
     }
     Ok(exit)
@@ -148,11 +153,6 @@ pub(super) async fn request_of_file(
 
 /// Prepares the steps, and returns the complete request.
 async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
-    if let Some(path) = &file.leftover {
-        say(&format!(
-            "fnode: warning: no item writes {path}, but steps can still read it; remove it if it is an old result"
-        ));
-    }
     if let Some(text) = paths::unsearched(&file.request.definition.steps, &file.graph) {
         say(&format!("fnode: warning: {text}"));
     }
@@ -162,8 +162,9 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     for ((step, args), line) in request.definition.steps.iter_mut().zip(&file.jobs).zip(file.lines_of_files) {
         let who = format!("step {}", step.name);
         let work = if step.sweep.is_some() { WorkKind::Sweep } else { WorkKind::Job };
-        leave_out_definition(&mut step.job, args.files(), Path::new(path));
-        match preparation.add(client, &mut step.job, args.files(), work, &who).await {
+        let top = args.top()?;
+        leave_out_definition(&mut step.job, top.as_deref(), Path::new(path));
+        match preparation.add(client, &mut step.job, top.as_deref(), work).await {
             Err(error) if error.has_code(ErrorCode::BadInput) => {
                 return Err(CliError::Wrong(format!("{path}:{line}: {who}: {error}")));
             }
@@ -193,6 +194,7 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
             name: Some(&earlier.line.name),
             project: Some(&earlier.line.project),
             dir: args.dir.as_deref(),
+            is_here: args.here,
             steps: &[],
         };
         let file = PipelineFile::read(&fresh.clone().unwrap_or_else(|| PathBuf::from(&earlier.file)), &choices)?;

@@ -14,7 +14,7 @@ use client::error::{CliError, plain};
 use client::options::{of_values, of_words};
 use client::submit::prepare::WorkKind;
 use client::submit::sbatch::translation::{self, Translation};
-use client::submit::sbatch::{headers, interpreter, unread_arguments};
+use client::submit::sbatch::{headers, interpreter, provided};
 use client::text_file;
 
 /// Slurm's default limit for the size of a script.
@@ -71,7 +71,8 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
     }
     if is_dry_run {
         let mut job = super::request(&args)?;
-        client::submit::prepare_job(&mut client, &mut job, args.files(), WorkKind::Job, output.is_json()).await?;
+        client::submit::prepare_job(&mut client, &mut job, args.top()?.as_deref(), WorkKind::Job, output.is_json())
+            .await?;
         let preview = (serde_json::json!({ "request": job }), "nothing was submitted".to_owned());
         let request = api::forecast::ForecastRequest { job: Some(job), ..Default::default() };
         return super::forecast::finish(client, &request, preview, output).await;
@@ -99,10 +100,10 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
         ));
     }
     client::submit::check_directory(args.dir())?;
-    let script = locate(args.dir(), given).map_err(wrong)?;
+    let script = locate(args.dir(), &args.top()?.unwrap_or_default(), given).map_err(wrong)?;
     let text = text_file::read(&args.dir().join(&script), SCRIPT_MAX, "name a script that you can read")?;
     interpreter(&text).map_err(wrong)?;
-    let mut warnings = slips(&text, arguments);
+    let mut warnings = Vec::from_iter(slip(arguments));
     let headers = headers::read(&text, &mut warnings).map_err(wrong)?;
     let mut translation = Translation::new(headers, &args.options).map_err(wrong)?;
     let (after, of_job): (Vec<String>, Vec<String>) =
@@ -121,6 +122,8 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     }
     translation.variable("SLURM_JOB_NAME", options.value("name"));
     translation.variable(translation::IMAGE_VARIABLE, options.value("image"));
+    let provided = provided(args.dir())?.join(",");
+    translation.variable(translation::PROVIDED_VARIABLE, Some(provided).filter(|names| !names.is_empty()));
     let variables: Vec<String> =
         translation.variables.iter().map(|(name, value)| format!("--env={name}={value}")).collect();
     args.options = of_words(&variables)?.then(&options);
@@ -129,31 +132,21 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     Ok(Some(ScriptReport { script, options: translation.options, warnings }))
 }
 
-/// The path of the script inside `dir`. The user may also give it as seen from the working directory.
-fn locate(dir: &Path, given: &str) -> Result<String, String> {
+/// The path from `dir` to the script, which must be below `top`. The user may also give it as seen from the working directory.
+fn locate(dir: &Path, top: &Path, given: &str) -> Result<String, String> {
     let unreadable = |error| format!("{}; name a script in the directory of the job", plain(&error));
-    let root = dir.canonicalize().map_err(unreadable)?;
-    let path = root.join(given).canonicalize().or_else(|_| Path::new(given).canonicalize()).map_err(unreadable)?;
+    let root = top.canonicalize().map_err(unreadable)?;
+    let start = client::directory::top::folder_below(top, dir).map(|start| start + "/").unwrap_or_default();
+    let path = dir.join(given).canonicalize().or_else(|_| Path::new(given).canonicalize()).map_err(unreadable)?;
     match path.strip_prefix(&root).ok().and_then(Path::to_str) {
         _ if !path.is_file() => Err("it is not a file; name a script in the directory of the job".to_owned()),
-        Some(inside) => Ok(inside.to_owned()),
+        Some(inside) => Ok(proto::model::blob::relative_target(&start, inside)),
         None => Err(format!("the job gets only the files in {}; copy the script there", root.display())),
     }
 }
 
-/// Warnings about what works differently here, or was probably meant differently.
-fn slips(script: &str, arguments: &[String]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let has = |starts: &[&str]| script.lines().any(|line| starts.iter().any(|it| line.trim_start().starts_with(it)));
-    if has(&["module load", "module add"]) {
-        let text = "nodes may lack your modules; list the packages in requirements.txt or \
-                    environment.yml, or use --image";
-        warnings.push(text.to_owned());
-    }
-    warnings.extend(unread_arguments(script, arguments));
-    let is_ours = |word: &&String| ["--dry-run", "--follow", "--wait", "--json"].contains(&word.as_str());
-    if let Some(word) = arguments.iter().find(is_ours) {
-        warnings.push(format!("{word} is an argument of the script; options of fnode come before --sbatch"));
-    }
-    warnings
+/// Warns about an option of fnode that has become an argument of the script.
+fn slip(arguments: &[String]) -> Option<String> {
+    let word = arguments.iter().find(|word| ["--dry-run", "--follow", "--wait", "--json"].contains(&word.as_str()))?;
+    Some(format!("{word} is an argument of the script; options of fnode come before --sbatch"))
 }

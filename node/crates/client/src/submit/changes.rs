@@ -9,11 +9,13 @@ use api::options::Options;
 use api::submit::shell::ShellInfo;
 use api::submit::{Choices, Packages, SubmitRequest};
 use local::package_files::PackageFiles;
+use proto::private::shell_python::PRESENT_PYTHON;
 
 use super::prepare::{WorkKind, prepare};
 use super::sbatch;
-use super::{earlier_results, stored, variables};
+use super::{earlier_results, stored, typed_paths, variables};
 use crate::Client;
+use crate::directory::top::SentDirectory;
 use crate::error::CliError;
 use crate::options::{note_replaced, of_values, of_words, with_params};
 
@@ -41,7 +43,9 @@ pub async fn change(
     work: WorkKind,
     is_quiet: bool,
 ) -> Result<Options, CliError> {
-    let mut given = with_params(given)?;
+    let place = SentDirectory::of_earlier(dir.unwrap_or(Path::new(".")), job.chdir.as_deref())?;
+    let dir = dir.map(|_| place.top.as_path());
+    let mut given = with_params(&typed_paths::of_change(given.clone(), &place.start)?)?;
     if dir.is_none() && given.value("git").is_some() && !Choices::of(&job.env).has_git {
         return Err(CliError::usage("--git needs new files", "give the directory too, as with --fresh"));
     }
@@ -55,18 +59,20 @@ pub async fn change(
     let was_array = !job.array.is_empty();
     given.apply(job);
     if dir.is_none() && work == WorkKind::Job && !was_array && !job.array.is_empty() {
-        let left_out = earlier_results::of_new_array(client, job).await;
+        let left_out = earlier_results::of_new_array(client, job).await?;
         if !left_out.is_empty() {
             job.files.extend(left_out);
             given = given.then(&of_values(job.files.iter().map(|pattern| ("files", pattern.as_str())))?);
         }
     }
-    sbatch::name_kept(client, dir, job, &given).await;
+    sbatch::check_kept(client, dir, job, &given).await?;
     if dir.is_none() {
         if let Some(image) = given.value("image") {
             crate::submit::image::make_ready(client, image, &job.project, is_quiet).await?;
         }
-        let shell = ShellInfo { adds_nothing: true, ..variables::store(client, job, None).await? };
+        let mut shell = ShellInfo { adds_nothing: true, ..variables::store(client, job, None).await? };
+        // A sweep and a checkpoint continue with the versions with which they began.
+        shell.replaces.extend((work == WorkKind::Job).then(|| PRESENT_PYTHON.to_owned()));
         job.add_shell(shell.clone());
         return Ok(given.with_shell(&shell));
     }

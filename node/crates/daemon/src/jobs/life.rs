@@ -83,7 +83,10 @@ pub(super) async fn live(
     let began = Instant::now();
     let collected = Box::pin(collect(jobs, run, &ended, round_end, updates)).await?;
     times.storing = began.elapsed();
-    run.context.blobs.note_end(&layout::work_dir(&run.context.home, run));
+    // A job that was cut off has had no time to end what it has started through a daemon.
+    let may_have_remains =
+        !matches!(ended.ending, proto::Ending::Exited { .. }) || prepare::tools::has_used_docker(run);
+    run.context.blobs.note_end(&layout::work_dir(&run.context.home, run), may_have_remains);
     updates.send(AttemptUpdate::Collected(collected, (!is_adopted).then_some(times))).ok()
 }
 
@@ -100,7 +103,8 @@ async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -
     let mut env = private.secrets.clone();
     let secrets = exec::environment::BuildSecrets::new(env.clone());
     let inputs = timed(&mut times.files, prepare::files(jobs, run, &mut env)).await?;
-    env.extend(timed(&mut times.environment, prepare::python(jobs, &private.given_to(run, &env), secrets)).await?);
+    let given = private.given_to(run, &env);
+    env.extend(timed(&mut times.environment, prepare::python(jobs, &given, secrets, private.python())).await?);
     env.extend(prepare::variables::of_gpus(jobs, run)?);
     timed(&mut times.files, prepare::workspace(jobs, run)).await?;
     env.extend(inputs.mount(run)?);

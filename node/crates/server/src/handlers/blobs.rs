@@ -25,6 +25,7 @@ use crate::error::{ApiError, ApiResult, Path, Raw, ValidJson, ValidQuery};
 use crate::handlers::jobs::directory::stored_below;
 use crate::handlers::jobs::logs::{by_name, parse_attempt};
 use crate::lookup::files::StoredFiles;
+use crate::lookup::times;
 use crate::lookup::{has_ended, job_id, job_records, no_job, results};
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{
@@ -34,6 +35,7 @@ use api::blob::{
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
 use daemon::NodeHandle;
+use daemon::jobs::results::written;
 use daemon::spawn;
 
 /// Maximum number of unread progress events.
@@ -70,10 +72,11 @@ pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<Bundl
             missing.extend(manifest.contents().filter(|(content, _)| withheld.contains(content)));
         }
         blobs.put_bytes(&bytes)?;
+        let BundleRef { total_bytes, files, .. } = BundleRef::of(id, &manifest);
         Ok::<_, ApiError>(BundleResponse {
             manifest: id.to_string(),
-            total_bytes: manifest.total_bytes(),
-            files: u32::try_from(manifest.files.len()).unwrap_or(u32::MAX),
+            total_bytes,
+            files,
             missing: missing.keys().map(ToString::to_string).collect(),
             batch_bytes_max: BATCH_BYTES_MAX as u64,
         })
@@ -165,9 +168,16 @@ pub(crate) async fn outputs(
     };
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
+    let mut lists = Vec::new();
     for bundle in &bundles {
-        let layer =
-            visible(&node, &spec, *bundle, node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?).await?;
+        let mut layer = node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
+        lists.push(times::list_in(&layer));
+        let listed = written::listed(node.replication(), node.blobs(), &layer).await?;
+        layer = visible(&node, &spec, *bundle, layer).await?;
+        if spec.external_process.is_some() && (query.whole == 0 || query.submitted > 0) {
+            let (found, written) = written::of_script(layer, listed.as_ref());
+            layer = if query.submitted > 0 { found } else { written };
+        }
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
@@ -181,12 +191,15 @@ pub(crate) async fn outputs(
         }
     }
     private::allow_listed(&node, &manifest).await?;
+    manifest.removed = removed;
+    let times = times::of_shown(&node, lists, &manifest, spec.bundle).await;
     Ok(Json(Outputs {
         job: job.to_string(),
         manifest: one,
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),
-        removed,
+        removed: manifest.removed,
+        times,
     }))
 }
 
@@ -219,6 +232,7 @@ pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> Ap
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),
         removed: Vec::new(),
+        times: None,
     }))
 }
 
@@ -226,8 +240,14 @@ pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> Ap
 pub(crate) async fn output_files(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Outputs> {
     let (job, bundle, manifest) = manifest_of(&node, &id, true).await?;
     private::allow_listed(&node, &manifest).await?;
+    let stored = match bundle {
+        Some(bundle) => node.replication().fetch_manifest(bundle.manifest).await?,
+        None => Manifest::default(),
+    };
+    let times = times::of_shown(&node, vec![times::list_in(&stored)], &manifest, None).await;
     Ok(Json(Outputs {
         job: job.to_string(),
+        times,
         manifest: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
         total_bytes: manifest.total_bytes(),
         files: manifest.files.iter().map(output_file).collect(),
@@ -342,10 +362,13 @@ async fn fetch_artifacts(
 
 async fn submitted(node: &NodeHandle, id: &str) -> Result<StoredJobFiles, ApiError> {
     let job = job_id(node, id).await?;
-    let (group, _) = job_records(node, job).await?;
+    let (group, record) = job_records(node, job).await?;
     let missing = || ErrorBody::not_found(format!("job {job} was submitted without files"), "leave out --submitted");
     let spec = spec_of(job, &group)?;
-    let bundles = vec![spec.bundle.ok_or_else(missing)?];
+    // The outputs of a script that was started by hand also have the files that it has found.
+    let bundle =
+        if spec.external_process.is_some() { results(node, &group, record.as_ref()).await? } else { spec.bundle };
+    let bundles = vec![bundle.ok_or_else(missing)?];
     Ok(StoredJobFiles { job, spec, bundles, results: None })
 }
 

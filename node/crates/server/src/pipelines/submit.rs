@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::error::{ErrorBody, ErrorCode};
 use api::options::{Options, entrances};
 use api::pipeline::{PipelineDefinition, PipelineDetails, PipelineRequest, RetryRequest, StepStatus};
-use api::submit::SubmitRequest;
+use api::submit::{Choices, SubmitRequest};
 use api::version::{InputRequest, is_mlflow_reference};
 use axum::Json;
 use daemon::spawn;
@@ -333,7 +333,10 @@ impl Launch {
                 changed_variables.extend(shells::compare(node, old.as_defined(), &mut job).await?);
             }
             crate::submission::reuse::narrow(node, &mut job).await.map_err(|error| in_step(&step.name, error))?;
-            let is_stale = job.cache && earlier.get(&step.name).is_some_and(|it| it.job.bundle != job.bundle);
+            let is_stale = match earlier.get(&step.name).filter(|_| job.cache) {
+                Some(old) => !crate::lookup::times::has_same_files(node, &old.job.bundle, &job.bundle).await,
+                None => false,
+            };
             let (saved, is_unchanged) =
                 earlier.get(&step.name).cloned().unwrap_or_default().redefined(job, step.sweep.clone());
             unchanged.extend((is_unchanged && !is_stale).then(|| step.name.clone()));
@@ -396,6 +399,8 @@ impl Launch {
                 }
             }
             round.connect(*id, step, &mut spec);
+            let needs = step.needs.iter().filter_map(|need| Some(round.job_of(need)?.to_string())).collect();
+            Choices::edit(&mut spec.env, |choices| choices.needs = needs);
             crate::versions::check_inputs(node, &mut spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));

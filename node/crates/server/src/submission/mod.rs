@@ -148,6 +148,7 @@ async fn derive(
     }
     earlier::add_inputs(node, &mut spec, &request.job_inputs, earlier).await?;
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
+    check_input(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
     reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;
     Ok(spec)
@@ -164,6 +165,17 @@ fn check_start(spec: &GroupSpec, files: Option<&Manifest>) -> Result<(), ErrorBo
         format!("the submitted files have no directory {path}"),
         "correct --chdir, or see .fnodeignore",
     ))
+}
+
+/// A job that has read standard input must not run again without it.
+fn check_input(spec: &GroupSpec, files: Option<&Manifest>) -> Result<(), ErrorBody> {
+    let Some(wanted) = &spec.options.standard_input else { return Ok(()) };
+    let file = files.and_then(|all| all.get(proto::directory::STANDARD_INPUT_FILE));
+    if file.and_then(proto::results::content).is_some_and(|content| content.to_string() == *wanted) {
+        return Ok(());
+    }
+    let message = "the job has a standard input, which these files lack";
+    Err(ErrorBody::bad_input(message, "keep its files, or give the input to fnode run again"))
 }
 
 /// Checks that the checkpoint directory can be made among the files of a job.
@@ -291,8 +303,7 @@ pub async fn accept(
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
-    let of_script =
-        [Choices::of(&spec.env).notes, earlier::warnings(node, &spec).await, crate::params::warnings(&spec)].concat();
+    let of_script = [Choices::of(&spec.env).notes, crate::params::warnings(&spec)].concat();
     let of_directories = directories_warning(&spec);
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
@@ -457,8 +468,7 @@ pub async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRef, Mani
             other => other.into(),
         })?,
     };
-    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
-    Ok((BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files }, manifest))
+    Ok((BundleRef::of(id, &manifest), manifest))
 }
 
 /// The manifest, if it and all its files are on this node.

@@ -2,9 +2,10 @@
 //! The user documentation describes which files a job finds.
 
 mod directory;
-mod doubts;
+mod from_start;
 pub(crate) mod inherited;
 mod missing;
+pub(crate) mod needs;
 mod order;
 pub(crate) mod place;
 mod private;
@@ -72,10 +73,10 @@ pub(super) async fn files(
     let (shared, sources) = start_files::unpack(jobs, run, &earlier).await?;
     env.extend(sources.map(|hash| (extensions::SOURCES_VARIABLE.to_owned(), hash.to_string())));
     directory::write_params(spec, &work_dir(&run.context.home, run))?;
+    place::copy_params_to_start(run)?;
     let restore = async { meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await };
     env.extend(run.fetching("its checkpoint", restore).await?);
     shared.link(run)?;
-    doubts::warn(jobs, run, &earlier.sources).await;
     env.extend(run.fetching("files of the Hub", hub::make_cache(jobs, run)).await?);
     Ok(shared)
 }

@@ -4,11 +4,13 @@
 pub(crate) mod early;
 pub(crate) mod edge;
 pub(crate) mod from_checkpoints;
-mod interpreter;
+pub(super) mod interpreter;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub mod reported;
 pub(crate) mod runtime_info;
+pub mod times;
 pub(crate) mod traceback;
+pub mod written;
 
 pub use crate::jobs::tracks::tracking;

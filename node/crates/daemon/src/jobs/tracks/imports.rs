@@ -129,7 +129,8 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     if imports.has_ended || started_unix_ms == 0 || !has_logs(run) {
         return Ok(());
     }
-    let mut roots = vec![("", work_dir(home, run)), ("$TMPDIR", attempt_dir(home, run.attempt).join("tmp"))];
+    let mut roots =
+        vec![("", work_dir(home, run)), ("$TMPDIR", crate::jobs::attempt::layout::temporary_dir(home, run.attempt))];
     if run.spec.options.checkpoint.is_none() {
         let aside = Some(ended_dir(home, run)).filter(|dir| dir.exists());
         roots.push((CHECKPOINT_TITLE, aside.unwrap_or_else(|| checkpoint_dir(home, run))));
@@ -149,7 +150,9 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     };
     // Times cannot tell the files of the node from those that the job has written in its first moment.
     let is_given = |path: &str, changed_unix_ms: u64| {
-        let has_inputs = run.spec.inputs.is_some() || !proto::pipeline::job_inputs(&run.spec).is_empty();
+        let has_inputs = run.spec.inputs.is_some()
+            || !proto::pipeline::job_inputs(&run.spec).is_empty()
+            || !api::submit::Choices::of(&run.spec.env).needs.is_empty();
         changed_unix_ms <= started_unix_ms && (has_inputs || is_submitted(path)) && !has_grown(path)
     };
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
