@@ -70,7 +70,9 @@ impl PrivateFiles {
     /// `files` without the private entries, and without the lists that describe them.
     #[must_use]
     pub fn hide(&self, mut files: Manifest) -> Manifest {
-        files.files.retain(|file| ![PRIVATE_FILE, TIMES_FILE, super::WRITTEN_FILE].contains(&&*file.path) && !self.contains(&file.path));
+        files.files.retain(|file| {
+            ![PRIVATE_FILE, TIMES_FILE, super::WRITTEN_FILE].contains(&&*file.path) && !self.contains(&file.path)
+        });
         files.removed.retain(|path| !self.contains(path));
         files
     }

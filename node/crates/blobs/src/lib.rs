@@ -33,7 +33,7 @@ pub use directories::private_files::{DiskPrivacy, SharedPatterns, private_file_s
 pub use directories::scan::PackProgress;
 pub use directories::survey::{DirSurvey, modified_after, survey, survey_data};
 pub use directories::times::{Checkout, is_compiled, time_of_content};
-pub use directories::walk::{LEFT_OUT, VENV_MARK, seen_by_git};
+pub use directories::walk::{LEFT_OUT, VENV_MARK};
 pub use directories::watch::TouchedPaths;
 pub use error::{BlobError, PackError, UnpackError};
 pub use store::BlobFiles;

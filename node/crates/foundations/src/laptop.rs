@@ -15,12 +15,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{AtlasError, Console, PARAMS_FILE, Submission, add_root_to_python_path};
-use api::submit::SubmitRequest;
+use api::submit::{Choices, SubmitRequest};
 use cli::args::{Cli, Command, RunArgs, SubmitArgs, separate_command};
 use cli::error::explain_usage;
 use cli::exit::Exit;
 use cli::output::say;
 use cli::submit::request;
+use client::directory::top::SentDirectory;
 use client::error::CliError;
 use client::submit::environment;
 
@@ -39,6 +40,9 @@ pub(crate) struct PlanInput {
     /// If present, the result is only the `arguments` of a run, with a `--`. These of them are directories.
     directories: Option<BTreeSet<String>>,
     umask: Option<u32>,
+    /// The folder of the repository in which the user stands.
+    start: String,
+    has_separate_streams: bool,
     /// The files of the bundle that may list packages. `None` until the laptop has read its directory.
     package_files: Option<BTreeSet<String>>,
 }
@@ -78,7 +82,11 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
             }
         }
     };
-    let given = args.dir.replace(directory.to_owned()).unwrap_or_else(|| ".".into());
+    let given = args.dir.replace(directory.to_owned());
+    if input.start.split('/').any(|name| name == "..") || input.start.starts_with('/') {
+        return Err(CliError::Wrong(format!("{} is no folder of the directory", input.start)).into());
+    }
+    args.found = Some(SentDirectory { top: directory.to_owned(), start: input.start });
     // Also without a bundle, `directory` has the name of the default project.
     let no_bundle = args.files().is_none();
     args.options = args.options.without("no-bundle");
@@ -91,10 +99,18 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     if is_session {
         cli::run::streams::make_session(&mut request, is_json)?;
     }
+    if input.is_run {
+        Choices::edit(&mut request.env, |it| {
+            it.has_separate_streams = input.has_separate_streams && !is_json && !is_session;
+            // No node has the home of a laptop.
+            it.home = Some((0, None));
+        });
+    }
     // The laptop sends this file empty, so a text is what the submission has written.
     let params_file = std::fs::read_to_string(directory.join(PARAMS_FILE)).unwrap_or_default();
     Ok(json!({
-        "request": request, "dir": given.to_string_lossy(), "no_bundle": no_bundle, "params_file": params_file,
+        "request": request, "dir": given, "work": format!("{}/work", exec::place::ROOT),
+        "no_bundle": no_bundle, "params_file": params_file,
         "git": args.options.has("git"), "quiet": args.quiet, "is_session": is_session,
         "is_local": is_local, "json": is_json, "follow": args.follow, "wait": args.wait, "propagate": args.propagate,
     }))

@@ -10,7 +10,6 @@ pub mod package_files;
 pub mod private_files;
 pub mod project_file;
 pub mod saves;
-pub mod scripts;
 pub mod sdk;
 pub mod selection;
 pub mod tcp_holder;

@@ -44,18 +44,20 @@ pub enum Change {
     Put {
         from: String,
         path: String,
+        modified_ns: i64,
     },
     /// Like `Put`, but the file gets the permissions and the group of the one that it replaces.
     Replace {
         from: String,
         path: String,
         executable: Option<bool>,
+        modified_ns: i64,
     },
     /// The user's file has the content of the job's already, and takes only its time.
     Touch {
-        from: String,
         path: String,
         executable: Option<bool>,
+        modified_ns: i64,
     },
     /// Adds the bytes of a download from `start` on. Unless `in_place` is set, a longer copy replaces the file.
     Append {
@@ -88,6 +90,11 @@ pub enum Change {
         path: String,
         mode: u32,
     },
+    /// Dates a directory. These steps come last.
+    SetTime {
+        path: String,
+        modified_ns: i64,
+    },
 }
 
 /// The disk of this machine, or the answers of a laptop about its own.
@@ -102,6 +109,11 @@ pub trait Directory {
     fn content(&self, side: Side, path: &str, size: u64) -> io::Result<ContentId>;
     /// `None` if the range is too long.
     fn bytes(&self, side: Side, path: &str, range: Range<u64>) -> io::Result<Option<Vec<u8>>>;
+    /// The time by the clock that dates the user's edits. All times are nanoseconds since 1970.
+    fn now_ns(&self) -> i64;
+    fn modified_ns(&self, path: &str) -> Option<i64>;
+    /// The files that a bundle would have and that are newer than `time`, with their times.
+    fn modified_after(&self, time: i64) -> io::Result<Vec<(String, i64)>>;
     /// What the fetch of another person has noted on a file.
     fn mark(&self, _path: &str) -> Option<FetchedFile> {
         None

@@ -30,6 +30,7 @@ pub struct MergeRequest {
     /// Whether the user has named these files.
     is_named: bool,
     is_after_run: bool,
+    now_ns: i64,
     record: BTreeMap<String, RecordedFile>,
     answers: Vec<(Question, Answer)>,
 }
@@ -66,6 +67,7 @@ struct RecordedFile {
 enum Question {
     Entry { path: String },
     Names { path: String },
+    Newer { time: i64 },
     Content { side: Side, path: String, size: u64 },
     Bytes { side: Side, path: String, start: u64, end: u64 },
 }
@@ -77,7 +79,9 @@ struct Answer {
     entry: Option<Entry>,
     /// The inode of the entry. Where names ignore case, two of them can have the same.
     inode: String,
+    modified_ns: Option<i64>,
     names: Option<Vec<String>>,
+    newer: Option<Vec<(String, i64)>>,
     /// The content id if the laptop has ever sent or downloaded these bytes, and otherwise their SHA-256.
     content: Option<String>,
     base64: Option<String>,
@@ -95,6 +99,7 @@ struct PlannedEntry {
 #[derive(Default)]
 struct AnsweredDirectory {
     downloads: Manifest,
+    now_ns: i64,
     answers: BTreeMap<Question, Answer>,
     questions: RefCell<BTreeSet<Question>>,
     /// `None` for what is removed.
@@ -118,7 +123,8 @@ pub fn plan(
     made.files.sort_unstable_by(|one, other| one.path.cmp(&other.path));
     made.check()?;
     let answers = request.answers.into_iter().collect();
-    let directory = AnsweredDirectory { downloads: made.clone(), answers, ..AnsweredDirectory::default() };
+    let directory =
+        AnsweredDirectory { downloads: made.clone(), now_ns: request.now_ns, answers, ..AnsweredDirectory::default() };
     let mut merger = Merger::new(directory, job, given);
     merger.is_requested = !request.is_after_run;
     for outputs in resumed {
@@ -127,9 +133,9 @@ pub fn plan(
     merger.record = FetchRecord::of(request.record.into_iter().map(|(path, file)| (path, file.into())).collect());
     let mut left = Vec::new();
     if request.is_named {
-        left = merger.apply_named(&made);
+        left = merger.apply_named(&made, request.outputs.times.as_ref());
     } else {
-        merger.apply(&made, &request.modes, true);
+        merger.apply(&made, &request.modes, request.outputs.times.as_ref(), true);
     }
     let questions = merger.directory.questions.take();
     if !questions.is_empty() {
@@ -287,9 +293,21 @@ impl Directory for AnsweredDirectory {
         base64::engine::general_purpose::STANDARD.decode(text).map(Some).map_err(io::Error::other)
     }
 
+    fn now_ns(&self) -> i64 {
+        self.now_ns
+    }
+
+    fn modified_ns(&self, path: &str) -> Option<i64> {
+        self.ask(Question::Entry { path: path.to_owned() })?.modified_ns
+    }
+
+    fn modified_after(&self, time: i64) -> io::Result<Vec<(String, i64)>> {
+        self.ask(Question::Newer { time }).and_then(|answer| answer.newer.clone()).ok_or_else(unreadable)
+    }
+
     fn apply(&mut self, change: Change) -> io::Result<()> {
         match &change {
-            Change::Put { from, path } | Change::Replace { from, path, .. } => {
+            Change::Put { from, path, .. } | Change::Replace { from, path, .. } => {
                 self.put(path, self.take(Side::Job, from)?)?;
             }
             Change::Append { path, .. } => {
@@ -306,7 +324,7 @@ impl Directory for AnsweredDirectory {
             }
             // A laptop downloads all files.
             Change::CopyToJob { .. } => return Err(io::ErrorKind::NotFound.into()),
-            Change::Touch { .. } | Change::IgnoreAll { .. } | Change::SetMode { .. } => {}
+            Change::Touch { .. } | Change::IgnoreAll { .. } | Change::SetMode { .. } | Change::SetTime { .. } => {}
         }
         self.changes.push(change);
         Ok(())

@@ -11,15 +11,16 @@ pub mod laptop;
 mod named;
 mod overlaps;
 mod record;
+mod times;
 mod units;
 
 use std::collections::BTreeMap;
 use std::io;
 
-use api::blob::{OutputFile, OutputKind, Outputs};
+use api::blob::{OutputFile, OutputKind, OutputTimes, Outputs};
 use api::job::{JobDetails, JobStatus};
 use proto::checkpoint::moves::ancestors;
-use proto::directory::{EntryWriter, FetchAction, LocalEntry, MODES_FILE, is_in_repository};
+use proto::directory::{EntryWriter, FetchAction, LocalEntry, is_in_repository, is_metadata_file};
 use proto::model::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile};
 
@@ -27,10 +28,13 @@ pub use directory::{Change, Directory, Entry, Side};
 use overlaps::Overlaps;
 use record::JobOrder;
 pub use record::{FetchRecord, FetchedFile, MARKS_MAX, size_of};
+use times::FetchTimes;
 use units::Detours;
 
 /// Further conflicts are only counted.
 const NAMED_MAX: usize = 20;
+/// Number of submitted files by which a directory is recognized.
+const SAMPLES_MAX: usize = 200;
 
 pub struct Merger<D> {
     pub directory: D,
@@ -38,7 +42,7 @@ pub struct Merger<D> {
     given: Manifest,
     /// The `writes` of a completed job. They are replaced whole.
     declared: Vec<String>,
-    pub submitted_unix_ms: u64,
+    submitted_unix_ms: u64,
     order: JobOrder,
     /// Whether the user has asked for this job's files. At the end of a run, what a later job has written gets no second
     /// version.
@@ -46,6 +50,7 @@ pub struct Merger<D> {
     /// It is empty until [`Self::begin`].
     pub record: FetchRecord,
     overlaps: Overlaps,
+    times: FetchTimes,
     /// The end of the job's id, for the names of second versions.
     tag: String,
     /// The tags of the jobs that this one continues.
@@ -91,7 +96,7 @@ fn has_path(files: &Manifest, path: &str) -> bool {
 }
 
 fn is_for_user(path: &str) -> bool {
-    !is_in_repository(path) && path != MODES_FILE
+    !is_in_repository(path) && !is_metadata_file(path)
 }
 
 impl<D: Directory> Merger<D> {
@@ -108,6 +113,7 @@ impl<D: Directory> Merger<D> {
             is_requested: true,
             record: FetchRecord::default(),
             overlaps: Overlaps::default(),
+            times: FetchTimes::default(),
             tag: tag_of(&job.line.id),
             resumed: Vec::new(),
             conflicts: Vec::new(),
@@ -125,12 +131,9 @@ impl<D: Directory> Merger<D> {
 
     /// Whether the directory has any of the submitted files.
     pub fn is_submitted_directory(&self) -> bool {
-        self.given.files.iter().any(|file| self.entry(&file.path).is_some())
-    }
-
-    /// The submitted files, as far as they are known. `None` for a directory that has no sources of the job.
-    pub fn sources(&self) -> Option<&Manifest> {
-        (!self.declared.is_empty() || self.is_submitted_directory()).then_some(&self.given)
+        // A laptop is asked about each of them, and a bundle can have 100,000.
+        let step = self.given.files.len().div_ceil(SAMPLES_MAX).max(1);
+        self.given.files.iter().step_by(step).any(|file| self.entry(&file.path).is_some())
     }
 
     /// Whether the user's `path` has this content.
@@ -156,7 +159,14 @@ impl<D: Directory> Merger<D> {
     ///
     /// Unless all downloads are there (`is_whole`), nothing is removed: a removed file may be the only copy here of what
     /// the job has renamed.
-    pub fn apply(&mut self, made: &Manifest, modes: &BTreeMap<String, u32>, is_whole: bool) {
+    pub fn apply(
+        &mut self,
+        made: &Manifest,
+        modes: &BTreeMap<String, u32>,
+        times: Option<&OutputTimes>,
+        is_whole: bool,
+    ) {
+        self.plan_times(made, times);
         self.find_rivals(made);
         for path in made.removed.iter().filter(|path| is_whole && is_for_user(path)) {
             let removed = self.remove(path, made);
@@ -175,6 +185,7 @@ impl<D: Directory> Merger<D> {
             }
         }
         self.set_modes(modes, made, &detours);
+        self.date_folders();
         self.summarize(made);
     }
 
@@ -198,6 +209,7 @@ impl<D: Directory> Merger<D> {
             // A directory with files that the job has not seen stays.
             _ if self.is_directory(path) => drop(self.remove_if_empty(path)),
             local if local.equals(self.given(path)) || local.is_outdated_result() => {
+                self.arrive(path, path);
                 self.directory.apply(Change::Remove { path: path.to_owned() })?;
             }
             local if local.writer() == Some(EntryWriter::LaterJob) => {}
@@ -240,7 +252,8 @@ impl<D: Directory> Merger<D> {
             }
             FetchAction::Touch => {
                 let executable = self.new_executable_bit(path, made);
-                self.directory.apply(Change::Touch { from: from.to_owned(), path: path.to_owned(), executable })?;
+                let modified_ns = self.arrive(from, path);
+                self.directory.apply(Change::Touch { path: path.to_owned(), executable, modified_ns })?;
             }
             FetchAction::Replace => {
                 self.replace(from, path, made)?;
@@ -308,12 +321,14 @@ impl<D: Directory> Merger<D> {
     }
 
     fn move_in(&mut self, from: &str, path: &str) -> io::Result<()> {
-        self.directory.apply(Change::Put { from: from.to_owned(), path: path.to_owned() })
+        let modified_ns = self.arrive(from, path);
+        self.directory.apply(Change::Put { from: from.to_owned(), path: path.to_owned(), modified_ns })
     }
 
     fn replace(&mut self, from: &str, path: &str, made: &FileKind) -> io::Result<()> {
         let executable = self.new_executable_bit(path, made);
-        self.directory.apply(Change::Replace { from: from.to_owned(), path: path.to_owned(), executable })
+        let modified_ns = self.arrive(from, path);
+        self.directory.apply(Change::Replace { from: from.to_owned(), path: path.to_owned(), executable, modified_ns })
     }
 
     /// `None` unless the job has changed it, so that the user's own permissions stay.

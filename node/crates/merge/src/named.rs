@@ -2,6 +2,7 @@
 
 use std::io;
 
+use api::blob::OutputTimes;
 use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content, is_in_repository};
 use proto::model::blob::FileKind;
 use proto::{Manifest, ManifestFile};
@@ -10,7 +11,8 @@ use crate::{Directory, Merger};
 
 impl<D: Directory> Merger<D> {
     /// Moves the chosen files in, so that none replaces an edit. Returns the others, which may replace what is in their way.
-    pub fn apply_named(&mut self, made: &Manifest) -> Vec<String> {
+    pub fn apply_named(&mut self, made: &Manifest, times: Option<&OutputTimes>) -> Vec<String> {
+        self.plan_times(made, times);
         let detours = self.detours_of_named(made);
         let mut left = Vec::new();
         for ManifestFile { path, kind } in &made.files {
@@ -30,6 +32,7 @@ impl<D: Directory> Merger<D> {
                 Err(error) => self.failures.push((path.clone(), error)),
             }
         }
+        self.date_folders();
         left
     }
 

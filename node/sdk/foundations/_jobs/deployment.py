@@ -238,7 +238,7 @@ class _LogReader:
         self._offset = 0
         self._previous_attempt = ""
 
-    def pieces(self) -> Iterator[bytes]:
+    def pieces(self, has_marks: bool = False) -> Iterator[bytes]:
         while True:
             try:
                 yield from self._read_attempt()
@@ -263,7 +263,7 @@ class _LogReader:
         for piece in response.chunks:
             self._report_start()
             self._offset += len(piece)
-            yield _client.without_marks(piece)
+            yield piece if has_marks else _client.without_marks(piece)
         if self._attempt:
             self._previous_attempt, self._attempt, self._offset = self._attempt, "", 0
 

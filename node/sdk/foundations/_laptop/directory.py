@@ -10,24 +10,22 @@ import contextlib
 import os
 import shutil
 import stat
-import time
 from typing import Any, Sequence
 
-from .. import _durable, _system
-from .._errors import CommandError
+from .. import _client, _durable, _system
+from .._errors import CommandError, ConfigurationError, SubmissionError
 from . import fetched, listing, mover, upload
-from .download_files import Download
+from .download_files import Download, set_time
 from .fetched import FetchedFile
 from .text import printable
 
 
 class Directory:
-    def __init__(self, root: str, downloads: Sequence[Download], memory: upload.Memory) -> None:
-        self._root, self._memory = root, memory
+    def __init__(self, root: str, downloads: Sequence[Download], memory: upload.Memory, client: _client.Client) -> None:
+        self._root, self._memory, self._client = root, memory, client
         self._downloads = {listing.to_manifest(download.path): download for download in downloads}
         self._contents = {it.digest: it.file["content"] for it in downloads if it.file.get("content")}
         self._answered: dict[str, dict[str, Any]] = {}
-        self._now = time.time()
 
     def place(self, path: str, side: str = "user") -> str:
         """The node can name nothing outside of the directory."""
@@ -54,6 +52,8 @@ class Directory:
 
     def answer(self, question: dict[str, Any]) -> dict[str, Any]:
         """Empty if the file is missing, or cannot be read."""
+        if question["question"] == "newer":
+            return self._newer(question["time"])
         kind, path, side = question["question"], question["path"], question.get("side", "user")
         if kind == "entry":
             self._answered[path] = self._entry(path)
@@ -75,7 +75,11 @@ class Directory:
     def is_as_answered(self, changes: Sequence[dict[str, Any]]) -> bool:
         """Whether no file that would be lost was saved while the node planned. An addition in place loses nothing."""
         paths = [change["path"] for change in changes if not change.get("in_place")]
-        return all(self._entry(path) == self._answered[path] for path in paths if path in self._answered)
+        return all(
+            self._entry(path).get("entry") == self._answered[path].get("entry")
+            for path in paths
+            if path in self._answered
+        )
 
     def apply(self, changes: Sequence[dict[str, Any]]) -> None:
         for change in changes:
@@ -89,13 +93,17 @@ class Directory:
     def _apply(self, kind: str, place: str, change: dict[str, Any]) -> None:
         new = self.place(change["from"], "job") if "from" in change else ""
         if kind == "put":
+            set_time(new, change["modified_ns"])
             self._move_in(new, place)
         elif kind == "replace":
             _inherit_mode(place, change["executable"], new)
+            set_time(new, change["modified_ns"])
             self._move_in(new, place)
         elif kind == "touch":
             _inherit_mode(place, change["executable"], place)
-            self._touch(place)
+            set_time(place, change["modified_ns"])
+        elif kind == "set_time":
+            set_time(place, change["modified_ns"])
         elif kind == "append":
             self._append(new, change["start"], place, change["in_place"])
         elif kind == "rename":
@@ -137,12 +145,15 @@ class Directory:
             os.rmdir(place)
         elif os.path.lexists(place) and (_is_directory(new) or (os.path.islink(place) and not _system.IS_POSIX)):
             os.remove(place)
-        self._touch(new)
         mover.move(new, place, keeps_mode=_is_file(place))
 
-    def _touch(self, place: str) -> None:
-        if not os.path.islink(place):
-            os.utime(place, (self._now, self._now))
+    def _newer(self, time: int) -> dict[str, Any]:
+        try:
+            entries = listing.list_bundle(self._client, self._root)
+        except (ConfigurationError, SubmissionError):
+            return {}
+        times = {path: it.modified_ns or 0 for path, it in entries.items() if it.kind == "file"}
+        return {"newer": [(listing.to_manifest(path), own) for path, own in times.items() if own > time]}
 
     def _content_id(self, digest: str) -> str:
         """Bytes that have never travelled keep their SHA-256, which equals no content id."""
@@ -168,7 +179,7 @@ class Directory:
             changed = max(status.st_ctime_ns, 0 if _system.IS_POSIX else status.st_mtime_ns) // 1_000_000
             executable = bool(status.st_mode & stat.S_IXUSR)
             entry = {"kind": "file", "size": status.st_size, "executable": executable, "changed_unix_ms": changed}
-        return {"entry": entry, "inode": str(status.st_ino)}
+        return {"entry": entry, "inode": str(status.st_ino), "modified_ns": status.st_mtime_ns}
 
 
 def _is_file(place: str) -> bool:

@@ -104,3 +104,9 @@ def _link(target: str, place: str) -> bool:
     except OSError:
         return False
     return True
+
+
+def set_time(place: str, modified_ns: int) -> None:
+    # Only its owner may set the time of a file, and Windows cannot set that of a link.
+    with contextlib.suppress(OSError, NotImplementedError):
+        os.utime(place, ns=(modified_ns, modified_ns), follow_symlinks=not os.path.islink(place))

@@ -8,7 +8,7 @@ import stat
 from dataclasses import dataclass
 from typing import Any, Sequence
 
-from .. import _client, _system
+from .. import _client, _project_file, _system
 from .._errors import ConfigurationError, RefusedError, SubmissionError
 from . import text
 
@@ -18,7 +18,7 @@ _ESCAPE_BASE = 0x10FF00
 _JUNCTION = 0xA0000003
 _IGNORE_FILE = ".fnodeignore"
 # As in `proto/src/directory.rs`.
-FETCHED_MARK, MODES_FILE, ORDER_FILE = ".fnode-fetched", ".fnode.modes", ".fnode.order"
+FETCHED_MARK, MODES_FILE, INPUT_FILE = ".fnode-fetched", ".fnode.modes", ".fnode.input"
 
 
 @dataclass
@@ -35,6 +35,7 @@ class Entry:
     content: str = ""
     # The permissions, except on Windows.
     mode: int | None = None
+    modified_ns: int | None = None
     # Whether a link has led to the file.
     is_linked: bool = False
 
@@ -45,7 +46,7 @@ class Entry:
 
     def described(self, path: str) -> dict[str, Any]:
         """A ``ListedEntry``."""
-        entry = {"path": to_manifest(path), "mode": self.mode}
+        entry = {"path": to_manifest(path), "mode": self.mode, "modified_ns": self.modified_ns}
         if self.kind == "link":
             return dict(entry, target=to_manifest(self.target))
         if self.kind == "directory":
@@ -64,7 +65,8 @@ def list_bundle(client: _client.Client, root: str, has_repositories: bool = Fals
             level = {to_manifest(folder): _entries(root, folder) for folder in folders}
             choice = _choose(client, root, ignore_files, folders=level, has_repositories=has_repositories, count=count)
             for path in filter(None, map(from_manifest, choice["kept"])):
-                found[path] = Entry("directory", mode=_mode(os.stat(_place(root, path))))
+                status = os.stat(_place(root, path))
+                found[path] = Entry("directory", mode=_mode(status), modified_ns=status.st_mtime_ns)
             for path in map(from_manifest, choice["files"]):
                 found[path] = _file(_place(root, path))
             for path, target in choice["links"].items():
@@ -83,6 +85,19 @@ def not_ignored(client: _client.Client, root: str, paths: Sequence[str]) -> set[
     if not paths or not ignore_files:
         return set(paths)
     return set(map(from_manifest, _choose(client, root, ignore_files, files=list(map(to_manifest, paths)))["files"]))
+
+
+def top_around(client: _client.Client, here: str) -> tuple[str, str]:
+    """The directory that work from `here` gets, and the path of `here` in it, as in ``client/src/directory/top.rs``."""
+    repository = _project_file.top_of_repository(here)
+    if repository is None or os.path.join(os.path.realpath(os.path.expanduser("~")), "").startswith(
+        os.path.join(repository, "")
+    ):
+        return here, ""
+    top = os.path.dirname(_project_file.find(here) or "") or repository
+    start = os.path.relpath(here, top).replace(os.sep, "/")
+    is_sent = top != here and not_ignored(client, top, [f"{start}/{_IGNORE_FILE}"])
+    return (top, start) if is_sent else (here, "")
 
 
 def directory(given: str) -> str:
@@ -198,11 +213,19 @@ def _file(place: str) -> Entry:
         # Windows has no such permission, so the content decides.
         with open(place, "rb") as file:
             executable = file.read(4).startswith((b"#!", b"\x7fELF"))
-    return Entry("file", place, status.st_size, executable, mode=_mode(status), is_linked=is_linked)
+    return Entry(
+        "file",
+        place,
+        status.st_size,
+        executable,
+        mode=_mode(status),
+        modified_ns=status.st_mtime_ns,
+        is_linked=is_linked,
+    )
 
 
 def _link(place: str, target: str) -> Entry:
     if target.startswith("/") and not _system.IS_POSIX:
         remedy = "copy that, or leave it out with .fnodeignore"
         raise SubmissionError(f"{place} links to {os.path.realpath(place)}, which no node has; {remedy}")
-    return Entry("link", target=target)
+    return Entry("link", target=target, modified_ns=os.lstat(place).st_mtime_ns)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import time
 from typing import Any, Sequence
 
 from .. import _client
@@ -32,15 +33,29 @@ class Merge:
         files = self._client.request("GET", self._route + "/bundle")["files"] if self._job.get("bundle") else []
         return any(os.path.lexists(os.path.join(self.root, listing.from_manifest(it["path"]))) for it in files)
 
-    def apply(self, downloads: Sequence[Download], removed: Sequence[str] = (), is_named: bool = False) -> list[str]:
+    def apply(
+        self,
+        downloads: Sequence[Download],
+        times: dict[str, Any] | None,
+        removed: Sequence[str] = (),
+        is_named: bool = False,
+    ) -> list[str]:
         """Moves the files in. Returns the named ones that may replace whatever is in their way."""
         with contextlib.closing(upload.Memory(self._transport.login.cluster)) as memory:
-            directory = Directory(self.root, downloads, memory)
+            directory = Directory(self.root, downloads, memory, self._client)
             with fetched.record_of(self.root) as record:
                 files = [directory.described(download) for download in downloads]
                 request = {
-                    "outputs": {"job": "", "manifest": "", "total_bytes": 0, "files": files, "removed": removed},
+                    "outputs": {
+                        "job": "",
+                        "manifest": "",
+                        "total_bytes": 0,
+                        "files": files,
+                        "removed": removed,
+                        "times": _by_local_names(times, downloads),
+                    },
                     "modes": _json_in(downloads, listing.MODES_FILE),
+                    "now_ns": time.time_ns(),
                     "is_named": is_named,
                     "is_after_run": self.is_after_run,
                     "record": {listing.to_manifest(path): directory.recorded(path, record[path]) for path in record},
@@ -79,6 +94,14 @@ class Merge:
                 job = self._client.job(job["resumes"])
                 found.append(self._client.request("GET", f"/jobs/{_client.segment(job['id'])}/files"))
         return found
+
+
+def _by_local_names(times: dict[str, Any] | None, downloads: Sequence[Download]) -> dict[str, Any] | None:
+    if times is None:
+        return None
+    paths = times["paths"]
+    renamed = {listing.to_manifest(it.path): paths[it.file["path"]] for it in downloads if it.file["path"] in paths}
+    return dict(times, paths={**paths, **renamed})
 
 
 def _json_in(downloads: Sequence[Download], path: str) -> Any:

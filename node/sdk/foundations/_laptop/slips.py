@@ -1,8 +1,9 @@
-"""Makes the command of a job fit Linux, and warns about files that its user probably does not mean to send."""
+"""Makes the command of a job fit Linux."""
 
 from __future__ import annotations
 
 import ntpath
+import os
 import pathlib
 import posixpath
 import re
@@ -39,6 +40,18 @@ def for_linux(command: Sequence[str], root: str, entries: dict[str, Entry]) -> l
     words = [convert(word) for word in command]
     if words and re.fullmatch(r"(?i)py|(.*[\\/])?(python3?|py)\.exe", words[0]):
         words[0] = "python"
+    return words
+
+
+def into_copy(command: Sequence[str], root: str, entries: dict[str, Entry], work: str) -> list[str]:
+    """Lets an argument such as ``--data=$PWD/rows`` lead into `work`, which is the job's copy of `root`."""
+    words = []
+    for word in command:
+        option, path = re.findall(r"(?s)^([\w.+-]+=)?(.*)", word)[0]
+        below = posixpath.normpath(path[len(root) :].replace(os.sep, "/").lstrip("/"))
+        is_inside = (path + os.sep).startswith(root + os.sep) and not below.startswith("..")
+        is_sent = is_inside and (below == "." or below in entries or not os.path.lexists(path))
+        words.append(f"{option}{work}{path[len(root) :].replace(os.sep, '/')}" if is_sent else word)
     return words
 
 

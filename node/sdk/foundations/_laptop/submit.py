@@ -7,10 +7,10 @@ import posixpath
 import re
 from typing import Any, Sequence
 
-from .. import _client, _console, _project, _shell
+from .. import _client, _console, _project, _shell, _system
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, desk, fetched, hub, listing, plans, private_files, slips, text, upload
+from . import checkout, fetched, hub, listing, plans, private_files, slips, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -31,10 +31,14 @@ class Submission:
     """The steps of one submission. `body` is a ``PlanInput`` of ``node/crates/foundations/src/laptop.rs``."""
 
     def __init__(self, transport: HttpsTransport, body: dict[str, Any], say: Say, directory: str | None = None) -> None:
-        """Checks the options. Without `directory`, they name it."""
+        """Checks the options. Without `directory`, they name it. With ``.``, the job gets the repository around it."""
         self._transport, self._client, self._body, self._say = transport, _client.Client(transport), body, say
-        body["umask"] = desk.umask()
+        body["umask"] = _umask()
         self._directory, self._copies = directory, Copies()
+        directory = directory and os.path.abspath(directory)
+        self.root = ""
+        # A copy of the standard input of a run.
+        self.input: str | None = None
         self._entries: dict[str, Entry] = {}
         self._facts: dict[str, Any] = {}
         self.bundle: dict[str, Any] | None = None
@@ -50,12 +54,18 @@ class Submission:
 
     def prepare(self) -> dict[str, Any]:
         """Sends the directory. Returns the ``SubmitRequest``."""
-        root = listing.directory(self._directory or self.plan["dir"])
+        named = (
+            self.plan["dir"] if self._directory is None else None if self._directory == os.curdir else self._directory
+        )
+        root = here = listing.directory(named or os.curdir)
+        if not named and not self.plan["no_bundle"]:
+            root, self._body["start"] = listing.top_around(self._client, here)
         if self._directory is None:
             self._folder = self._copies.add_directory(root)
             self._copies.project = _project.find(root)[0]
         if self.plan["params_file"]:
-            _write_parameters(root, self.plan["params_file"])
+            _write_parameters(here, self.plan["params_file"])
+        self.root = root
         if not self.plan["no_bundle"]:
             if self.plan["git"] and not os.path.isdir(os.path.join(root, ".git")):
                 raise ConfigurationError(f"--git finds no directory .git in {root}; submit the top of a clone")
@@ -63,13 +73,16 @@ class Submission:
             self._add_copies(root)
         self.plan = self._ask(self._say)
         request = self.plan["request"]
-        request["command"] = slips.for_linux(request["command"], root, self._entries)
-        for warning in slips.about_command(request["command"], self._entries):
+        request["command"] = slips.for_linux(request["command"], here, self._from_start())
+        if self._entries:
+            request["command"] = slips.into_copy(request["command"], root, self._entries, self.plan["work"])
+        for warning in slips.about_command(request["command"], self._from_start()):
             self._say("warning: " + warning)
         if not self.plan["no_bundle"]:
             request["checkout"], changed = checkout.add_checkout(self._client, root, self._entries)
             self._facts = private_files.facts(root, self._entries, changed)
-            desk.add_order_of_times(request, self._entries)
+        if self.input:
+            self._entries[listing.INPUT_FILE] = Entry("file", self.input)
         source = self._source(root)
         is_unrelated = source == "option" and self.plan["no_bundle"]
         self._destination = (request["project"], source, None if is_unrelated else root)
@@ -114,6 +127,7 @@ class Submission:
         found = fetched.among(root, self._entries)
         body["fetched"] = {listing.to_manifest(path): origin for path, origin in found.items()}
         answer = self._client.request("POST", "/laptop/preparations", body)
+        request["env"] = answer["env"]
         for warning in answer["warnings"]:
             self._say("warning: " + warning)
         for path in answer["left_out"]:
@@ -143,22 +157,33 @@ class Submission:
             self._body["has_engine"] = bool(self._client.request("GET", "/images")["nodes_with_engine"])
 
     def _add_copies(self, root: str) -> None:
-        """Adds the files that may list packages, and the scripts of the command."""
+        """Adds the files that may list packages."""
         files = {path: entry for path, entry in self._entries.items() if entry.kind == "file" and path.isprintable()}
         named = [word.partition("=")[2] for word in self._options() if word.startswith("--packages=")]
-        lists = [path for path in map(posixpath.normpath, named) if path in files]
-        lists += sorted(filter(_PACKAGE_FILE.fullmatch, files), key=len)[:_COPIES_MAX]
+        start = self._body.get("start", "")
+        lists = [path for path in (posixpath.normpath(posixpath.join(start, it)) for it in named) if path in files]
+        folder = posixpath.normpath(posixpath.join(start, self.plan["request"].get("chdir", "")))
+        for above in "", *(folder[: at + 1] for at, letter in enumerate(folder + "/") if letter == "/"):
+            above = above and above.rstrip("/") + "/"
+            near = [path for path in files if path.startswith(above) and _PACKAGE_FILE.fullmatch(path[len(above) :])]
+            lists += sorted(near, key=len)[:_COPIES_MAX]
         self._body["package_files"] = lists
-        given = self.plan["request"]["command"]
-        scripts = zip(map(posixpath.normpath, given), map(posixpath.normpath, slips.for_linux(given, root, files)))
-        for name, path in [*zip(lists, lists), *(pair for pair in scripts if pair[0].endswith(".py"))]:
-            if path in files and not name.startswith(("/", "../")):
-                with open(files[path].source, "rb") as file:
-                    data = file.read(_COPY_MAX)
-                try:
-                    self._copies.files[f"{self._folder}/{name}"] = text.decode(data)
-                except ValueError:
-                    self._copies.files[f"{self._folder}/{name}"] = data.decode(errors="replace")
+        for path in lists:
+            with open(files[path].source, "rb") as file:
+                data = file.read(_COPY_MAX)
+            try:
+                self._copies.files[f"{self._folder}/{path}"] = text.decode(data)
+            except ValueError:
+                self._copies.files[f"{self._folder}/{path}"] = data.decode(errors="replace")
+
+    def _from_start(self) -> dict[str, Entry]:
+        """The entries by their paths from where the user stands."""
+        start = self._body.get("start")
+        return (
+            {posixpath.relpath(f"/{path}", f"/{start}"): it for path, it in self._entries.items()}
+            if start
+            else self._entries
+        )
 
     def _options(self) -> list[str]:
         return self._body.get("arguments") or self._body.get("submission", {}).get("options", [])
@@ -168,7 +193,7 @@ class Submission:
         image = {"name": request.get("image"), "project": request["project"], "for_job": True}
         while image["name"] and not self._client.request("POST", "/images", image)["done"]:
             pass
-        if self.plan["no_bundle"]:
+        if self.plan["no_bundle"] and not self.input:
             return
         self.bundle, sent = upload.send_bundle(
             self._transport, self._entries, self._facts, self._body.get("is_run", False)
@@ -213,7 +238,7 @@ def request(name: str, path: str, body: dict[str, Any] | None) -> Any:
         body = dict(body, options=with_local_values(body.get("options", [])))
         listing.directory(path)
         values = {"submission": body, "is_template": name == "prepare"}
-        submission = Submission(transport, values, _say_in_python, os.path.abspath(path))
+        submission = Submission(transport, values, _say_in_python, path)
         if name == "prepare":
             return submission.prepare()
         job, project = submission.submit()["id"], submission.plan["request"]["project"]
@@ -221,6 +246,13 @@ def request(name: str, path: str, body: dict[str, Any] | None) -> Any:
         raise SubmissionError(str(error)) from None
     _console.info(f"Job submitted with ID '{job}' in project '{project}'.")
     return {"id": job, "project": project, "is_local": submission.plan["is_local"]}
+
+
+def _umask() -> int | None:
+    if not _system.IS_POSIX:
+        return None
+    os.umask(own := os.umask(0o077))
+    return own
 
 
 def _say_in_python(message: str) -> None:

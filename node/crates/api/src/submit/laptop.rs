@@ -74,6 +74,8 @@ pub struct PreparationResponse {
     /// The paths of the bundle that the job must not get.
     pub left_out: Vec<String>,
     pub warnings: Vec<String>,
+    /// It replaces the field of the job.
+    pub env: BTreeMap<String, String>,
 }
 
 /// A script on a machine without a node becomes a job.

@@ -7,6 +7,7 @@ use std::path::Path;
 use ignore::gitignore::Gitignore;
 use proto::checkpoint::moves::ancestors;
 use proto::directory::private::PrivateFiles;
+use proto::directory::times::FileTimes;
 use proto::directory::{FETCHED_MARK, is_in_repository};
 use proto::model::blob::{FileKind, os_path, stays_inside};
 use proto::{Manifest, ManifestFile};
@@ -103,6 +104,8 @@ struct ListedEntry {
     target: Option<String>,
     /// Windows has none.
     mode: Option<u32>,
+    /// A file that the laptop has made for the bundle has none.
+    modified_ns: Option<i64>,
     /// Whether a link has led to this file.
     is_linked: bool,
 }
@@ -240,6 +243,12 @@ impl Listing {
             return Err(PackError::Empty(self.root.clone().into()));
         }
         check_names(Path::new(&self.root), files)
+    }
+
+    #[must_use]
+    pub fn times(&self, files: &Manifest) -> FileTimes {
+        let by_path = BTreeMap::from_iter(self.entries.iter().map(|entry| (entry.path.as_str(), entry.modified_ns)));
+        FileTimes::describe(files, |path| *by_path.get(path)?)
     }
 
     /// Which of the chosen `files` only their user may read. `None` if the bundle needs no such list.

@@ -20,7 +20,9 @@ pub fn is_left_out(root: &Path, path: &Path) -> Result<bool, PackError> {
         let is_dir = place.is_dir();
         let is_made_by_tool = LEFT_OUT.iter().any(|&default| name == default)
             || [VENV_MARK, FETCHED_MARK].iter().any(|mark| place.join(mark).is_file());
-        if excludes(&above, &place, is_dir) || (is_made_by_tool && !above[0].matched(&place, is_dir).is_whitelist()) {
+        if excludes(above.iter(), &place, is_dir)
+            || (is_made_by_tool && !above[0].matched(&place, is_dir).is_whitelist())
+        {
             return Ok(true);
         }
     }

@@ -1,7 +1,7 @@
 //! Lists the entries of a directory for a manifest. Packing and collecting outputs use different rules. They also
 //! handle unsupported entries differently, so these are passed to the caller.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
 use std::io;
@@ -15,7 +15,7 @@ use ignore::{DirEntry, WalkBuilder};
 use proto::directory::{FETCHED_MARK, INPUTS_FILE, is_metadata_file};
 use proto::model::blob::{os_path, path_text};
 
-use crate::directories::ignore_files::{self, IGNORE_FILE};
+use crate::directories::ignore_files;
 use crate::directories::linked::is_linked_directory;
 use crate::directories::manifests::VERSION_FILES_MAX;
 use crate::directories::watch::TouchedPaths;
@@ -162,18 +162,6 @@ pub(super) fn walk_repositories(root: &Path, found: &[WalkedEntry]) -> Result<Ve
         }
     }
     Ok(entries)
-}
-
-/// The paths below `root` that git does not ignore, also if `root` is not in a repository.
-#[must_use]
-pub fn seen_by_git(root: &Path) -> HashSet<String> {
-    let (mut builder, _) = walker(root, Rules::Bundle);
-    // What a `!pattern` includes is sent on purpose.
-    builder.add_custom_ignore_filename(IGNORE_FILE);
-    builder.git_ignore(true).git_exclude(true).git_global(true).require_git(false);
-    // The rules of directories above count only inside a repository.
-    builder.parents(root.ancestors().any(|dir| dir.join(".git").exists()));
-    builder.build().flatten().map(|entry| relative(root, &entry)).collect()
 }
 
 /// The path of an entry below `root`. `Path::strip_prefix` would take longer than reading the entry.

@@ -88,6 +88,9 @@ pub struct SubmitArgs {
     /// Where the user stands, if that is not the working directory. It counts only without `dir`.
     #[arg(skip)]
     pub here: Option<PathBuf>,
+    /// What a laptop has found. The node that reads its arguments cannot see its repository.
+    #[arg(skip)]
+    pub found: Option<SentDirectory>,
 }
 
 #[derive(Debug, Args)]
@@ -152,6 +155,9 @@ impl SubmitArgs {
 
     /// The directory to send. `None` with `--no-bundle`.
     pub fn sent_directory(&self) -> Result<Option<SentDirectory>, CliError> {
+        if self.found.is_some() {
+            return Ok(self.found.clone());
+        }
         self.files().map(|here| SentDirectory::choose(self.dir.as_deref(), here)).transpose()
     }
 

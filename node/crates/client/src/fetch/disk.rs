@@ -15,7 +15,7 @@ use proto::model::blob::{os_path, path_text};
 use super::marks;
 use super::mover::{Mover, inherit_owners};
 use super::place::{Aside, make_room};
-use super::times::{FetchTimes, touch};
+use super::times::touch;
 
 /// Additions are compared in memory. With a longer one, the file gets two versions.
 const BYTES_MAX: u64 = 256 << 20;
@@ -29,7 +29,6 @@ pub(super) struct Disk {
     /// The names under which files are downloaded that differ from another one only in case.
     pub(super) twins: BTreeMap<String, String>,
     mover: Mover,
-    pub(super) times: FetchTimes,
     /// The directories whose names must be made durable.
     changed: BTreeSet<String>,
 }
@@ -41,7 +40,6 @@ impl Disk {
             downloads: None,
             twins: BTreeMap::new(),
             mover: Mover::default(),
-            times: FetchTimes::default(),
             changed: BTreeSet::new(),
         }
     }
@@ -54,7 +52,6 @@ impl Disk {
     /// Returns the directories that have changed.
     pub(super) fn close(&mut self) -> Vec<PathBuf> {
         self.mover = Mover::default();
-        self.times.date_folders(&self.root);
         self.changed.iter().map(String::as_str).chain(["."]).map(|dir| self.root.join(os_path(dir))).collect()
     }
 
@@ -127,27 +124,38 @@ impl Directory for Disk {
         Ok(Some(bytes))
     }
 
+    fn now_ns(&self) -> i64 {
+        job_files::now_ns()
+    }
+
+    fn modified_ns(&self, path: &str) -> Option<i64> {
+        Some(job_files::Stamp::at(&self.root.join(os_path(path)))?.mtime_ns)
+    }
+
+    fn modified_after(&self, time: i64) -> io::Result<Vec<(String, i64)>> {
+        blobs::modified_after(&self.root, time).map_err(io::Error::other)
+    }
+
     fn mark(&self, path: &str) -> Option<FetchedFile> {
         marks::read(&self.root.join(os_path(path)), path)
     }
 
     fn apply(&mut self, change: Change) -> io::Result<()> {
         match change {
-            Change::Put { from, path } => {
-                let (new, modified_ns) = (self.place(Side::Job, &from)?, self.times.arrive(&from, &path));
+            Change::Put { from, path, modified_ns } => {
+                let new = self.place(Side::Job, &from)?;
                 let place = self.changing(&path)?;
                 self.mover.put(&new, &place, &|file| {
                     touch(file, modified_ns);
                     Ok(())
                 })
             }
-            Change::Replace { from, path, executable } => {
-                let modified_ns = self.times.arrive(&from, &path);
+            Change::Replace { from, path, executable, modified_ns } => {
                 self.replace(&self.place(Side::Job, &from)?, &path, executable, modified_ns)
             }
-            Change::Touch { from, path, executable } => {
+            Change::Touch { path, executable, modified_ns } => {
                 let place = self.place(Side::User, &path)?;
-                touch(&place, self.times.arrive(&from, &path));
+                touch(&place, modified_ns);
                 inherit_mode(&place, executable, &place)
             }
             Change::Append { from, start, path, in_place } => self.append(&from, start, &path, in_place),
@@ -161,15 +169,18 @@ impl Directory for Disk {
                 let (old, new) = (self.changing(&path)?, self.changing(&to)?);
                 self.mover.keep(&old, &new)
             }
-            Change::Remove { path } => {
-                self.times.arrive(&path, &path);
-                fs::remove_file(self.changing(&path)?)
-            }
+            Change::Remove { path } => fs::remove_file(self.changing(&path)?),
             Change::RemoveDirectory { path } => fs::remove_dir(self.changing(&path)?),
             Change::IgnoreAll { path } => match File::create_new(self.changing(&path)?) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
                 created => io::Write::write_all(&mut created?, b"*\n"),
             },
+            Change::SetTime { path, modified_ns } => {
+                // The mover's temporary directory would change the time again when it goes.
+                self.mover = Mover::default();
+                touch(&self.place(Side::User, &path)?, modified_ns);
+                Ok(())
+            }
             Change::SetMode { path, mode } => {
                 let place = self.place(Side::User, &path)?;
                 let old = place.symlink_metadata()?;

@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use api::blob::{OutputFile, OutputKind, OutputTimes, Outputs};
+use api::blob::{OutputFile, OutputKind, Outputs};
 use api::job::JobDetails;
 pub use merge::declared_paths;
 use merge::{Directory as _, Entry, Merger, Side, kind_of, manifest_of};
@@ -18,7 +18,7 @@ use proto::{Manifest, ManifestFile};
 use super::disk::Disk;
 use super::place::Aside;
 use super::record::Turn;
-use super::times::{self, FetchTimes};
+use super::times;
 use crate::error::CliError;
 use crate::report::{self, clean};
 use crate::{Client, segment};
@@ -112,8 +112,12 @@ impl Merge {
         let (turn, record) = Turn::begin(&self.root);
         self.merger.directory.open(&aside);
         self.merger.begin(record, &made);
-        self.plan_times(&made, outputs.times.as_ref());
-        self.merger.apply(&made, &modes.unwrap_or_default(), aside.failures.check(&self.root).is_ok());
+        self.merger.apply(
+            &made,
+            &modes.unwrap_or_default(),
+            outputs.times.as_ref(),
+            aside.failures.check(&self.root).is_ok(),
+        );
         self.report();
         for (path, error) in self.merger.failures.drain(..) {
             aside.failures.add_unwritable(&path, &error);
@@ -132,8 +136,8 @@ impl Merge {
         let made = Manifest { files, removed: Vec::new() };
         let (turn, record) = Turn::begin(&self.root);
         self.merger.begin(record, &made);
-        self.plan_times(&made, Some(&times::of_copy(&aside.files(), &made, self.merger.submitted_unix_ms)));
-        let left = BTreeSet::from_iter(self.merger.apply_named(&made));
+        let times = times::of_copy(&aside.files(), &made, self.merger.submitted_ns());
+        let left = BTreeSet::from_iter(self.merger.apply_named(&made, Some(&times)));
         self.report();
         for (path, error) in self.merger.failures.drain(..) {
             aside.failures.add_unwritable(&path, &error);
@@ -149,14 +153,6 @@ impl Merge {
         job_files::sync_paths(&self.root, &self.merger.directory.close())?;
         turn.end(&self.root, &mut self.merger.record);
         Ok(())
-    }
-
-    fn plan_times(&mut self, made: &Manifest, listed: Option<&OutputTimes>) {
-        let merger = &self.merger;
-        let is_fetched = |path: &str| merger.record.get(path).is_some();
-        let times =
-            FetchTimes::plan(&self.root, (merger.sources(), made), listed, merger.submitted_unix_ms, is_fetched);
-        self.merger.directory.times = times;
     }
 
     /// The list of a running job has no content ids, so the download itself is read.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use api::submit::{SubmitRequest, USUAL_UMASK};
+use api::submit::USUAL_UMASK;
 
 const TEXT_MAX: u64 = 1 << 20;
 
@@ -17,9 +17,4 @@ pub(super) fn read(path: &Path) -> String {
     let is_small = path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() <= TEXT_MAX);
     let bytes = is_small.then(|| std::fs::read(path).ok()).flatten().unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
-}
-
-/// The command, and the files that it names.
-pub(super) fn scripts(dir: &Path, job: &SubmitRequest) -> String {
-    local::scripts::text(job, &|path| read(&dir.join(path)))
 }

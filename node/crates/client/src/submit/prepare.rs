@@ -1,7 +1,7 @@
-//! The one preparation of work. It gives a job the files of a directory and the variables of the shell, and names what
-//! will differ from the command by hand. [`Preparation::add`] has the steps in their order.
+//! The one preparation of work. It gives a job the files of a directory and the variables and the Python of the shell,
+//! or refuses it. [`Preparation::add`] has the steps in their order.
 //!
-//! Every entrance calls it: a new job with the request of [`cli::submit::request`], and earlier work through
+//! Every entrance calls it: a new job with the request of `request` in the crate `cli`, and earlier work through
 //! [`super::changes::change`]. What needs no directory is checked by the node, in `server/src/submission`.
 
 use std::collections::BTreeSet;

@@ -8,8 +8,9 @@ use axum::body::Body;
 use blobs::PackError;
 use blobs::laptop::{Choice, Level, Listing};
 use daemon::NodeHandle;
-use proto::directory::ORDER_FILE;
+use proto::directory::STANDARD_INPUT_FILE;
 use proto::directory::private::PRIVATE_FILE;
+use proto::directory::times::TIMES_FILE;
 use proto::model::blob::FileKind;
 use proto::model::codec;
 use proto::reuse::DIFF_FILE;
@@ -43,8 +44,8 @@ pub(super) async fn bundle(
     ValidJson(request): ValidJson<BundleRequest>,
 ) -> ApiResult<BundleResponse> {
     let DescribedFiles { mut files, described } = blocking(move || describe(&request)).await?;
-    for (path, text) in described {
-        let (content, size) = receive(&node, Body::from(text), None).await?;
+    for (path, bytes) in described {
+        let (content, size) = receive(&node, Body::from(bytes), None).await?;
         let file = ManifestFile { path: path.to_owned(), kind: FileKind::File { content, size, executable: false } };
         files = files.overlaid(&Manifest { files: vec![file], removed: Vec::new() });
     }
@@ -53,8 +54,8 @@ pub(super) async fn bundle(
 
 struct DescribedFiles {
     files: Manifest,
-    /// The small files that describe the others to the node, with their texts.
-    described: Vec<(&'static str, String)>,
+    /// The small files that describe the others to the node, with their contents.
+    described: Vec<(&'static str, Vec<u8>)>,
 }
 
 fn describe(request: &BundleRequest) -> Result<DescribedFiles, ApiError> {
@@ -64,13 +65,17 @@ fn describe(request: &BundleRequest) -> Result<DescribedFiles, ApiError> {
     })?;
     listing.check(&files, *may_be_empty).map_err(refusal)?;
     let mut described = Vec::new();
-    if let Some(mut list) = listing.private_files(&files) {
-        // The order of the times has the names of all files.
-        for (path, is_private) in [(DIFF_FILE, listing.has_changes_in(&list)), (ORDER_FILE, !list.is_empty())] {
-            list.paths.extend((is_private && files.get(path).is_some()).then(|| path.to_owned()));
-        }
-        described.push((PRIVATE_FILE, codec::to_text(&list)));
+    let mut private = listing.private_files(&files);
+    if let Some(list) = private.as_mut().filter(|list| listing.has_changes_in(list) && files.get(DIFF_FILE).is_some()) {
+        list.paths.insert(DIFF_FILE.to_owned());
     }
+    // A password may come through a pipe.
+    if files.get(STANDARD_INPUT_FILE).is_some() {
+        private.get_or_insert_default().paths.insert(STANDARD_INPUT_FILE.to_owned());
+    }
+    described.extend(private.map(|list| (PRIVATE_FILE, codec::to_text(&list).into_bytes())));
+    let times = listing.times(&files);
+    described.extend((!times.is_empty()).then(|| (TIMES_FILE, times.encode())));
     Ok(DescribedFiles { files, described })
 }
 

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use api::submit::Choices;
 use api::submit::laptop::{PreparationRequest, PreparationResponse};
 use axum::Json;
 use daemon::NodeHandle;
 use local::hidden_files::{self, JobInput};
 use local::saves::{self, FetchedResults};
 use local::selection::Selection;
+use proto::directory::STANDARD_INPUT_FILE;
 use proto::model::blob::FileKind;
 use proto::{Manifest, ManifestFile};
 
@@ -22,7 +24,7 @@ pub(super) async fn answer(
     index: WriterIndex,
     ValidJson(request): ValidJson<PreparationRequest>,
 ) -> ApiResult<PreparationResponse> {
-    let PreparationRequest { job, is_sweep, fetched } = request;
+    let PreparationRequest { mut job, is_sweep, fetched } = request;
     crate::auth::rights::private::require_bundle(&node, &job.bundle, &job.user).await?;
     let all = if job.bundle.is_empty() { Manifest::default() } else { bundle_of(&node, &job.bundle).await?.1 };
     let mut fetched = FetchedResults { files: fetched, ..FetchedResults::default() };
@@ -33,6 +35,9 @@ pub(super) async fn answer(
     for input in hidden_files::compared_inputs(&job) {
         compare(&node, &all, &input).await?;
     }
+    if let Some(input) = all.get(STANDARD_INPUT_FILE).and_then(proto::results::content) {
+        Choices::edit(&mut job.env, |it| it.standard_input = Some(input.to_string()));
+    }
     blocking(move || {
         let read = |path: &str| text_of(&node, &all, path);
         let chosen = Selection::of(all.clone(), &job, &read)?.files;
@@ -41,7 +46,7 @@ pub(super) async fn answer(
         let warnings = saves::warnings(&job, &files);
         let left_out = chosen.files.into_iter().map(|file| file.path).filter(|path| files.get(path).is_none());
         let left_out = left_out.collect();
-        Ok::<_, ApiError>(Json(PreparationResponse { left_out, warnings }))
+        Ok::<_, ApiError>(Json(PreparationResponse { left_out, warnings, env: job.env }))
     })
     .await
 }

@@ -65,7 +65,9 @@ pub(in crate::jobs) async fn wrap(
         let is_exact = environment.rule == proto::model::job::EnvironmentRule::Exact;
         let folder = spec.options.chdir.as_ref().map(|folder| format!("{folder}/")).unwrap_or_default();
         let list = proto::model::blob::relative_target(&folder, &environment.path);
-        start.command.splice(..0, ["sh", "-c", if is_exact { INSTALL } else { INSTALL_LENIENTLY }, &list].map(str::to_owned));
+        start
+            .command
+            .splice(..0, ["sh", "-c", if is_exact { INSTALL } else { INSTALL_LENIENTLY }, &list].map(str::to_owned));
     }
     let plan = ContainerPlan {
         engine,

@@ -137,10 +137,8 @@ impl StartFiles<'_> {
                 .extend(modes.into_iter().filter(|it| pattern.matches(&it.0)).map(|(path, mode)| (place(path), mode)));
         }
         let times = read_times(self.jobs, input.manifest, &all).await?;
-        let (files, others): (_, Vec<_>) = all
-            .files
-            .into_iter()
-            .partition(|it| pattern.matches(&it.path) && !is_metadata_file(&it.path));
+        let (files, others): (_, Vec<_>) =
+            all.files.into_iter().partition(|it| pattern.matches(&it.path) && !is_metadata_file(&it.path));
         let files = Manifest { files, removed: Vec::new() };
         self.add_times(input, &files, &times);
         Ok((files, others.into_iter().map(|file| file.path).collect()))

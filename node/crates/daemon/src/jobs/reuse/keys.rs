@@ -109,7 +109,9 @@ impl<'a> GroupKeys<'a> {
             for (member, record) in &source.jobs {
                 let mut files = manifest(jobs, steps::outputs(record)).await?;
                 files.files.retain(|file| pattern.matches(&file.path) || file.path == proto::directory::MODES_FILE);
-                files.files.retain(|file| ![PRIVATE_FILE, TIMES_FILE, proto::directory::WRITTEN_FILE].contains(&&*file.path));
+                files
+                    .files
+                    .retain(|file| ![PRIVATE_FILE, TIMES_FILE, proto::directory::WRITTEN_FILE].contains(&&*file.path));
                 if let Some(link) = leaving_link(&files) {
                     return Err(NoKey::Never(format!("the link {link} leads out of {name}")));
                 }
