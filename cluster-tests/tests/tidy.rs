@@ -274,6 +274,29 @@ fn features_of_the_daemon_use_only_what_is_listed() {
     assert!(used.is_empty(), "these features use each other in a cycle: {used:?}");
 }
 
+#[test]
+fn no_two_folders_of_the_command_line_use_each_other() {
+    // These parse arguments and print. They count as one part, which uses no command.
+    const SHARED: [&str; 7] = ["args", "error", "exit", "guess", "options", "output", "values"];
+    let part = |name: &str| if SHARED.contains(&name) { "output".to_owned() } else { name.to_owned() };
+    let mut used = BTreeSet::new();
+    for source in &sources() {
+        let Some(path) = source.path.strip_prefix("node/crates/cli/src/") else { continue };
+        let own = path.split(['/', '.']).next().unwrap_or(path);
+        let is_top = !path.contains('/') || path == format!("{own}/mod.rs");
+        for (_, line) in source.code() {
+            let starts = line.split("crate::").skip(1).chain(line.split("super::").skip(1).filter(|_| is_top));
+            used.extend(starts.filter_map(|rest| words(rest).next()).map(|other| (part(own), part(other))));
+        }
+    }
+    used.retain(|(user, other)| user != other);
+    for _ in 0..used.len() {
+        let users: BTreeSet<String> = used.iter().map(|(user, _)| user.clone()).collect();
+        used.retain(|(_, other)| users.contains(other));
+    }
+    assert!(used.is_empty(), "these lead into a cycle; move what they share to `output` or to `client`: {used:?}");
+}
+
 /// Together with the check above, this excludes every cycle between the top-level modules of the daemon.
 #[test]
 fn imports_in_the_daemon_point_downwards() {

@@ -7,9 +7,9 @@ use comfy_table::Cell;
 use proto::ByteSize;
 
 use super::args::{EnvCommand, EnvGcArgs};
-use super::cluster::confirmed;
 use super::exit::Exit;
 use super::output::{Printer, fields, table};
+use crate::output::question::confirmed;
 use crate::output::time::{ago, now_unix_ms};
 use client::error::CliError;
 use client::report::counted;

@@ -14,10 +14,12 @@ pub mod doctor;
 mod environment;
 pub mod error;
 pub mod exit;
+pub mod follow;
 mod guess;
 mod guide;
 pub mod hosts;
 mod image;
+mod job_command;
 pub mod jobs;
 mod levers;
 pub mod options;
@@ -32,6 +34,7 @@ mod sdk;
 pub mod service;
 mod session;
 pub mod settings;
+mod several;
 pub mod submit;
 mod sweep;
 pub mod values;
@@ -46,7 +49,7 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
-pub use jobs::follow::interruptible;
+pub use follow::interruptible;
 pub use program::{NextSettings, NodeProgram};
 
 use args::{Cli, Command, ConfigCommand, NodeCommand, SdkCommand};
@@ -178,7 +181,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
         Command::Jobs(args) => jobs::list(client, args, output).await,
         Command::Export(args) => jobs::export::export(client, *args, output).await,
-        Command::Job(command) => jobs::job_command::job(client, command, output).await,
+        Command::Job(command) => job_command::job(client, command, output).await,
         Command::Show(args) => work::show(client, &args.job, output).await,
         Command::Wait(args) => work::wait(client, &args, output).await,
         Command::Stop(args) => levers::stop(client, args, output).await,

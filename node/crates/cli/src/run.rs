@@ -15,8 +15,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::args::{RunArgs, separate_command};
 use crate::error::message;
 use crate::exit::Exit;
-use crate::jobs::fetching::explain_waits;
-use crate::jobs::follow::{self, Followed, LogStart};
+use crate::follow;
+use crate::follow::waits::explain_waits;
+use crate::follow::{Followed, LogStart};
 use crate::output::{Printer, say};
 use crate::submit;
 use crate::submit::sbatch;
@@ -224,13 +225,6 @@ impl SubmittedRun<'_> {
         let _ = std::process::Command::new("/bin/sh").args(["-c", "kill -TERM $$"]).exec();
         Ok(Exit::Job(TERMINATED))
     }
-}
-
-/// Adds what `run` asks for and `submit` does not.
-pub(crate) fn complete(request: &mut SubmitRequest) -> Result<(), CliError> {
-    Choices::edit(&mut request.env, |it| it.is_run = true);
-    // A batch script can ask for an array.
-    api::options::entrances::RUN.check_request(request, "").map_err(CliError::Refused)
 }
 
 /// Stops the job at the first Ctrl-C. Returns at the second, or if the job cannot be stopped any more.

@@ -12,8 +12,9 @@ use tokio::time::Instant;
 
 use super::args::{Cli, ListFilter, LogsArgs, WaitArgs};
 use super::exit::Exit;
-use super::jobs::follow;
 use super::output::{Printer, say, screen};
+use crate::follow;
+use crate::several::each;
 use client::error::CliError;
 use client::find_job::{find_work, own_user};
 use client::project;
@@ -26,27 +27,6 @@ async fn run(client: &Client, work: &WorkInfo, words: &[&str], output: Printer) 
     let words = [&["fnode", work.kind.as_str()], words, &["--", &work.id]].concat();
     let cli = Cli::try_parse_from(words).map_err(|error| CliError::Wrong(error.to_string()))?;
     Box::pin(super::ask(cli.command, client.another(), output)).await
-}
-
-/// Returns the first exit code that is not 0. A refusal for one of several names does not keep back the others.
-pub(super) async fn each(
-    names: &[String],
-    output: Printer,
-    mut act: impl AsyncFnMut(&str, Printer) -> Result<Exit, CliError>,
-) -> Result<Exit, CliError> {
-    let mut first = Exit::Done;
-    for name in names {
-        let exit = match act(name, output.in_lines(names.len() > 1)).await {
-            Err(error @ CliError::Refused(_)) if names.len() > 1 => {
-                say(&format!("fnode: {}", crate::error::message(&error)));
-                Exit::Failed
-            }
-            Ok(Exit::Interrupted) => return Ok(Exit::Interrupted),
-            exit => exit?,
-        };
-        first = if first == Exit::Done { exit } else { first };
-    }
-    Ok(first)
 }
 
 pub(super) async fn show(mut client: Client, name: &str, output: Printer) -> Result<Exit, CliError> {

@@ -10,7 +10,7 @@ use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
 use cli::error::message;
 use cli::exit::Exit;
-use cli::jobs::follow;
+use cli::follow;
 use cli::output::{Printer, say};
 use client::error::CliError;
 use client::{Client, segment};

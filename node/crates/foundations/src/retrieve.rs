@@ -14,7 +14,7 @@ use api::error::ErrorCode;
 use api::job::JobStatus;
 use cli::args::LogsArgs;
 use cli::exit::Exit;
-use cli::jobs::follow;
+use cli::follow;
 use cli::output::{Printer, say};
 use client::Client;
 use client::error::CliError;

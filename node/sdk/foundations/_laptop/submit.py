@@ -163,7 +163,7 @@ class Submission:
         start = self._body.get("start", "")
         lists = [path for path in (posixpath.normpath(posixpath.join(start, it)) for it in named) if path in files]
         folder = posixpath.normpath(posixpath.join(start, self.plan["request"].get("chdir", "")))
-        for above in "", *(folder[: at + 1] for at, letter in enumerate(folder + "/") if letter == "/"):
+        for above in ["", *(folder[: at + 1] for at, letter in enumerate(folder + "/") if letter == "/")]:
             above = above and above.rstrip("/") + "/"
             near = [path for path in files if path.startswith(above) and _PACKAGE_FILE.fullmatch(path[len(above) :])]
             lists += sorted(near, key=len)[:_COPIES_MAX]

@@ -4,8 +4,8 @@ use comfy_table::Cell;
 use proto::ByteSize;
 
 use crate::args::GcArgs;
-use crate::cluster::confirmed;
 use crate::exit::Exit;
+use crate::output::question::confirmed;
 use crate::output::{Printer, table};
 use api::{CollectRequest, Collected};
 use client::Client;

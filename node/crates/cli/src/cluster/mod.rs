@@ -28,6 +28,7 @@ use super::args::{
 use super::exit::Exit;
 use super::jobs;
 use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
+use crate::output::question::confirmed;
 use crate::output::time::{ago, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{
@@ -40,7 +41,6 @@ use client::error::CliError;
 use client::report::counted;
 use client::{Client, segment};
 use proto::ByteSize;
-use proto::model::capacity::NO_NAMESPACES_FACT;
 
 /// Maximum time between two updates of `status --watch`. Events cause additional updates.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
@@ -153,12 +153,12 @@ pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printe
         let status: Status = client.get("/status").await?;
         return output.finish(&status, |status| status_text(status, output));
     }
-    crate::jobs::follow::interruptible(watch_status(client, output)).await.unwrap_or(Ok(Exit::Interrupted))
+    crate::follow::interruptible(watch_status(client, output)).await.unwrap_or(Ok(Exit::Interrupted))
 }
 
 /// Prints the status again and again. Returns only with an error.
 async fn watch_status(mut client: Client, output: Printer) -> Result<Exit, CliError> {
-    let mut events = crate::jobs::follow::EventLines::open(client.another()).await?;
+    let mut events = crate::follow::EventLines::open(client.another()).await?;
     loop {
         let status: Status = client.get("/status").await?;
         if output.is_json() {
@@ -213,7 +213,7 @@ fn status_text(status: &Status, output: Printer) -> String {
             .iter()
             .map(|note| format!("\n\n{}", super::output::screen::hanging("", note).trim_end())),
     );
-    text.extend(without_namespaces(&status.nodes).map(|note| format!("\n\n{note}")));
+    text.extend(crate::hosts::without_namespaces(&status.nodes).map(|note| format!("\n\n{note}")));
     for risk in &status.storage_risks {
         let risk = super::output::screen::hanging("risk: ", &format!("{}; see fnode storage", risk.text));
         text.extend(["\n\n", risk.trim_end()]);
@@ -239,19 +239,6 @@ fn queue_notes(nodes: &[NodeStatus]) -> Vec<String> {
 fn problem_text(problem: &NodeProblem) -> String {
     let since = problem.since_unix_ms.map(|since| format!(" (away for {})", ago(since, now_unix_ms())));
     format!("{}{}; {}", problem.text, since.unwrap_or_default(), problem.remedy)
-}
-
-/// What the jobs of these nodes lose, and each remedy once.
-pub(crate) fn without_namespaces(nodes: &[NodeStatus]) -> Option<String> {
-    let mut remedies = std::collections::BTreeMap::<&String, Vec<&str>>::new();
-    for node in nodes.iter().filter(|node| node.presence == PresenceState::Alive) {
-        if let Some(remedy) = node.facts.get(NO_NAMESPACES_FACT) {
-            remedies.entry(remedy).or_default().push(&node.name);
-        }
-    }
-    let lines: Vec<String> = remedies.iter().map(|(remedy, names)| format!("{}: {remedy}", names.join(", "))).collect();
-    let text = format!("{}\n{}", exec::namespaces::LOSS, lines.join("\n"));
-    (!lines.is_empty()).then(|| fields(&[(NO_NAMESPACES_FACT, text)]).trim_end().to_owned())
 }
 
 fn nodes_table(nodes: &[NodeStatus], output: Printer) -> String {
@@ -342,18 +329,6 @@ async fn label(mut client: Client, args: LabelArgs, output: Printer) -> Result<E
     let path = format!("/nodes/{}/labels", segment(&args.node));
     let request = LabelRequest { set: args.labels.into_iter().collect(), remove: args.remove.into_iter().collect() };
     print_done(&client.json(Method::PATCH, &path, Some(&request)).await?, output)
-}
-
-/// Asks for confirmation on a terminal. Without a terminal, the answer is no.
-pub(super) fn confirmed(question: &str) -> Result<bool, CliError> {
-    if !std::io::stdin().is_terminal() {
-        return Ok(false);
-    }
-    let _ = write!(std::io::stderr(), "{question} [y/N] ");
-    let mut answer = String::new();
-    let read = std::io::stdin().read_line(&mut answer);
-    read.map_err(|source| CliError::File { verb: "read", path: "the answer".into(), source, remedy: "use --yes" })?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
 fn node_text(node: &NodeStatus) -> String {

@@ -9,10 +9,11 @@ use api::storage::{HandoverState, RepairState, StorageReport};
 use hyper::Method;
 use serde::Serialize;
 
+use super::short_id;
 use super::storage::{at_risk, check_all};
-use super::{confirmed, short_id};
 use crate::args::{DrainArgs, RemoveNodeArgs};
 use crate::exit::Exit;
+use crate::output::question::confirmed;
 use crate::output::{Printer, print_done, say};
 use client::error::CliError;
 use client::report::bar;

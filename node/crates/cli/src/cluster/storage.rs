@@ -10,9 +10,9 @@ use comfy_table::{Cell, Color};
 use http_body_util::BodyExt as _;
 use proto::ByteSize;
 
-use super::confirmed;
 use crate::args::{FreesArgs, StorageArgs, StorageCommand};
 use crate::exit::Exit;
+use crate::output::question::confirmed;
 use crate::output::time::{ago, now_unix_ms};
 use crate::output::{Printer, fields, print_done, say, table};
 use client::error::CliError;

@@ -20,6 +20,7 @@ use api::node::{AcceptingState, LabelRequest, NodeInfo, NodeStatus, PresenceStat
 use api::{Done, Invitation, InviteRequest};
 use client::error::{CliError, plain};
 use client::{Client, segment};
+use proto::model::capacity::NO_NAMESPACES_FACT;
 
 /// The label with the name under which `ssh` has reached a node.
 pub const HOST_LABEL: &str = "ssh-host";
@@ -163,7 +164,7 @@ impl Installer<'_> {
                 ("error", text) => return Err(CliError::Start(text.trim().to_owned())),
                 ("node", id) => {
                     let node = self.wait_for(id).await?;
-                    if let Some(note) = crate::cluster::without_namespaces(std::slice::from_ref(&node)) {
+                    if let Some(note) = crate::hosts::without_namespaces(std::slice::from_ref(&node)) {
                         say(&format!("{}: warning: the node works, but with limits", result.host));
                         note.lines().for_each(say);
                     }
@@ -228,4 +229,17 @@ impl Installer<'_> {
             say(&format!("{destination}: the label {HOST_LABEL} is not set: {error}"));
         }
     }
+}
+
+/// What the jobs of these nodes lose, and each remedy once.
+pub(crate) fn without_namespaces(nodes: &[NodeStatus]) -> Option<String> {
+    let mut remedies = std::collections::BTreeMap::<&String, Vec<&str>>::new();
+    for node in nodes.iter().filter(|node| node.presence == PresenceState::Alive) {
+        if let Some(remedy) = node.facts.get(NO_NAMESPACES_FACT) {
+            remedies.entry(remedy).or_default().push(&node.name);
+        }
+    }
+    let lines: Vec<String> = remedies.iter().map(|(remedy, names)| format!("{}: {remedy}", names.join(", "))).collect();
+    let text = format!("{}\n{}", exec::namespaces::LOSS, lines.join("\n"));
+    (!lines.is_empty()).then(|| fields(&[(NO_NAMESPACES_FACT, text)]).trim_end().to_owned())
 }

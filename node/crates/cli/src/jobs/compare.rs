@@ -6,10 +6,11 @@ use comfy_table::Cell;
 use proto::names::WorkKind;
 use serde_json::Value;
 
-use super::{changed_lines, columns};
+use super::changed_lines;
 use crate::args::CompareArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say, screen, table_as_titled};
+use api::job::columns;
 use api::job::compare::{CompareKind, CompareRow, JobComparison};
 use client::error::CliError;
 use client::find_job::{find_job, find_work};
@@ -172,7 +173,8 @@ pub(super) fn distinct_texts(row: &CompareRow) -> Vec<String> {
     if row.differs && count(&exact) == 1 && !row.values.contains(&Value::Null) {
         return row.values.iter().map(Value::to_string).collect();
     }
-    let short = |value: &Value| if value.is_number() { super::track::shown(value) } else { shown(&row.name, value) };
+    let short =
+        |value: &Value| if value.is_number() { crate::output::tracking::shown(value) } else { shown(&row.name, value) };
     let short: Vec<String> = row.values.iter().map(short).collect();
     let is_short = short.iter().all(|text| text.len() < JOB_WIDTH) || row.values.contains(&Value::Null);
     if !row.differs || (count(&short) == count(&exact) && is_short) {

@@ -9,7 +9,6 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::columns::{self, FIXED, FRACTION, WHOLE};
 use crate::args::{ExportArgs, ExportFormat, FilterArgs};
 use crate::exit::Exit;
 use crate::jobs::filter_pairs;
@@ -17,6 +16,8 @@ use crate::output::sheet::{ColumnKind, Sheet, SheetColumn};
 use crate::output::{ForTerminal, Printer, say};
 use api::Done;
 use api::error::ErrorCode;
+use api::job::columns;
+use api::job::columns::{FIXED, FRACTION, WHOLE};
 use api::job::{JobLine, JobPage};
 use api::track::{MetricSeries, SeriesNames};
 use client::error::CliError;

@@ -45,8 +45,7 @@ pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> 
     let args = &GetArgs { paths, to, ..args.clone() };
     for _ in 0..RESTARTS_MAX {
         // The temporary directory is removed at Ctrl-C.
-        let Some(got) = crate::jobs::follow::interruptible(get_once(&mut client, &id, args, output.is_json())).await
-        else {
+        let Some(got) = crate::follow::interruptible(get_once(&mut client, &id, args, output.is_json())).await else {
             return Ok(Exit::Interrupted);
         };
         let Some(got) = got? else { continue };

@@ -4,19 +4,15 @@ mod changed_lines;
 pub(crate) mod changes;
 pub(crate) mod compare;
 pub(crate) mod export;
-pub(crate) mod fetching;
-pub mod follow;
 pub mod get;
 pub(crate) mod get_live;
 pub(crate) mod graph;
-pub(crate) mod job_command;
 pub(crate) mod job_files;
 mod modes;
 mod origin;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod rerun;
-pub(crate) mod track;
 pub(crate) mod typed_paths;
 pub(crate) mod waiting;
 
@@ -27,10 +23,11 @@ use proto::ByteSize;
 use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
 use super::exit::Exit;
 use super::output::{ColumnRank, Printer, fields, print_done, ranked_table, say, screen, table};
+use crate::follow::{self, alone};
 use crate::output::time::{ago, date, length, now_unix_ms};
+use crate::output::tracking;
 use api::error::ErrorCode;
 use api::explain::JobExplanation;
-pub(crate) use api::job::columns;
 use api::job::experiment::ExperimentChange;
 use api::job::{
     ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
@@ -80,7 +77,7 @@ pub(crate) async fn list(mut client: Client, mut args: ListArgs, output: Printer
             page => page?,
         };
         if has_params {
-            page.jobs.iter_mut().for_each(track::add_given_params);
+            page.jobs.iter_mut().for_each(tracking::add_given_params);
         }
         // The steps of a pipeline can be on several pages.
         page.jobs.retain(|job| job.experiment.is_none() || all.jobs.iter().all(|known| known.id != job.id));
@@ -209,9 +206,9 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
 fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
     let query = [&args.sort, &args.condition].map(|text| text.as_deref().unwrap_or_default()).join(" ");
     let (params, metrics) = (shows_params(args), args.metrics || query.contains("metric:"));
-    let (mut columns, left_out) = if params { track::param_columns(jobs, &query) } else { (Vec::new(), 0) };
+    let (mut columns, left_out) = if params { tracking::param_columns(jobs, &query) } else { (Vec::new(), 0) };
     let param_count = columns.len();
-    columns.extend(track::metric_columns(jobs, metrics, &query));
+    columns.extend(tracking::metric_columns(jobs, metrics, &query));
     if !params && !metrics && columns.is_empty() {
         return lines_table(jobs, output);
     }
@@ -230,7 +227,7 @@ fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
     let mut ranks = vec![ColumnRank::Vital, project, ColumnRank::Usual(0), state];
     ranks.extend(has_users.then_some(ColumnRank::Vital));
     if screen::width().is_some() {
-        ranks.extend(track::ranks(jobs, &names[..param_count], &columns[param_count..], &query));
+        ranks.extend(tracking::ranks(jobs, &names[..param_count], &columns[param_count..], &query));
     }
     let titles = ["job", "project", "name", "state"]
         .iter()
@@ -271,11 +268,6 @@ fn detail(job: &JobLine) -> String {
     };
     let note = if job.provisional && screen::width().is_some() { " *" } else { alone(job) };
     format!("{detail}{note}").trim_start().to_owned()
-}
-
-/// A note for a result that only this node has stored. It can still change.
-pub(crate) fn alone(job: &JobLine) -> &'static str {
-    if job.provisional { " (only stored on this node)" } else { "" }
 }
 
 /// The number of jobs by state, such as `12/100 completed, 3 running`.
@@ -368,22 +360,22 @@ fn job_text(job: &JobDetails, link: String, change: Option<&ExperimentChange>) -
         ("labels", pairs(&job.labels)),
         ("nodes", job.nodes.iter().cloned().collect::<Vec<_>>().join("\n")),
         ("data", job.data.iter().cloned().collect::<Vec<_>>().join("\n")),
-        ("read", super::versions::links_text(&job.read)),
-        ("made", super::versions::links_text(&job.made)),
+        ("read", crate::output::lineage::links_text(&job.read)),
+        ("made", crate::output::lineage::links_text(&job.made)),
         ("inputs", job.options.iter().filter_map(|word| word.strip_prefix("--input=")).collect::<Vec<_>>().join(" ")),
         ("after", Vec::from_iter(after).join("\n")),
         ("env", pairs(&job.env)),
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
-        ("params given", track::given_params(job)),
-        ("params", track::params(job)),
+        ("params given", tracking::given_params(job)),
+        ("params", tracking::params(job)),
         ("left out", job.settings_left_out.join("\n")),
-        ("metrics", track::metrics(&line.tracking.metrics)),
+        ("metrics", tracking::metrics(&line.tracking.metrics)),
         previous,
         changed,
         result,
-        ("left out", track::left_out(job)),
-        ("used", track::system(job)),
-        ("artifacts", track::artifacts(job)),
+        ("left out", tracking::left_out(job)),
+        ("used", tracking::system(job)),
+        ("artifacts", tracking::artifacts(job)),
         ("error", line.tracking.error.as_ref().map(ScriptError::text).unwrap_or_default()),
         ("timeout", if job.timeout_s == 0 { String::new() } else { length(job.timeout_s * 1_000) }),
         ("signal", job.signal.as_ref().map(signal_text).unwrap_or_default()),
@@ -601,7 +593,7 @@ pub(crate) async fn change_each(
     request: &impl serde::Serialize,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    super::work::each(jobs, output, async |job, output| {
+    crate::several::each(jobs, output, async |job, output| {
         print_done(
             &client.json(method.clone(), &format!("/jobs/{}/{route}", segment(job)), Some(request)).await?,
             output,
@@ -629,7 +621,7 @@ pub(crate) async fn delete(
     if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;
         if let Some(kept) = jobs.first()
-            && !super::cluster::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
+            && !crate::output::question::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
         {
             return Err(CliError::usage("nothing was deleted", "answer y, or use --yes"));
         }

@@ -7,9 +7,9 @@ use api::error::ErrorBody;
 use api::job::origin::{FileWriter, OriginChain, OriginJob, OriginSource, OriginSourceKind};
 
 use crate::exit::Exit;
+use crate::output::lineage::{code_text, links_text};
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
-use crate::versions::show::{code_text, links_text};
 use client::error::CliError;
 use client::report::counted;
 use client::{Client, query};

@@ -1,8 +1,8 @@
 //! `fnode job rerun`: submits a job again, with the files of that time or with new ones.
 
-use super::follow;
 use crate::args::RerunArgs;
 use crate::exit::Exit;
+use crate::follow;
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
 use api::job::JobDetails;

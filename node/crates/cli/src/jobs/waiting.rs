@@ -3,9 +3,9 @@
 use futures::future::select_all;
 use tokio::time::Instant;
 
-use super::follow::{interruptible, wait_quietly, wait_to_end};
 use crate::args::WaitArgs;
 use crate::exit::Exit;
+use crate::follow::{interruptible, wait_quietly, wait_to_end};
 use crate::output::{Printer, say};
 use api::job::JobDetails;
 use client::error::CliError;

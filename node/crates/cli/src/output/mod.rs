@@ -6,12 +6,16 @@
 //! original data. The log of a job is never changed, like in `docker logs`, because its colours and progress bars are
 //! meant for the terminal.
 
+pub(crate) mod lineage;
+pub(crate) mod metric_columns;
 pub(crate) mod notes;
+pub(crate) mod question;
 pub mod reporter;
 pub(crate) mod screen;
 pub(crate) mod sheet;
 mod table;
 pub mod time;
+pub(crate) mod tracking;
 
 use std::io::{self, IsTerminal as _, Write as _};
 

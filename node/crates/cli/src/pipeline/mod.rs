@@ -20,7 +20,7 @@ use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::submit::cache::leave_out_definition;
 use super::values::Pair;
-use crate::jobs::follow::{is_passing, reconnect};
+use crate::follow::{is_passing, reconnect};
 use crate::output::time::now_unix_ms;
 use client::error::CliError;
 use client::fetch::merge::Merge;
@@ -41,7 +41,7 @@ pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, outpu
             let query = of.query(&mut client, &[("limit", limit.to_string())]).await?;
             let list: Pipelines = client.get(&format!("/pipelines{query}")).await?;
             let ids = list.pipelines.iter().map(|pipeline| pipeline.id.as_str());
-            let metrics = crate::jobs::changes::MetricColumns::read(&mut client, ids, output).await?;
+            let metrics = crate::output::metric_columns::MetricColumns::read(&mut client, ids, output).await?;
             output.print(&list, |list| show::list_text(list, &metrics, output))?;
             if list.more && !output.is_json() {
                 say("fnode: there are more pipelines; show them with --limit, or choose a --project");

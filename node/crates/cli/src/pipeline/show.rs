@@ -13,11 +13,12 @@ use super::file::PipelineFile;
 use super::path;
 use crate::args::PipelineFollowArgs;
 use crate::exit::Exit;
-use crate::jobs::changes::{self, MetricColumns};
-use crate::jobs::follow::{interruptible, is_passing, reconnect};
-use crate::jobs::track;
+use crate::follow::{interruptible, is_passing, reconnect};
+use crate::jobs::changes;
+use crate::output::metric_columns::MetricColumns;
 use crate::output::screen::shortest_name;
 use crate::output::time::{ago, length, now_unix_ms};
+use crate::output::tracking;
 use crate::output::{Printer, fields, say, serde_text, table};
 use client::error::CliError;
 use client::find_job::own_user;
@@ -45,7 +46,7 @@ impl Results {
     async fn read(client: &mut Client, pipeline: &PipelineDetails, output: Printer) -> Result<Self, CliError> {
         let PipelineLine { id, name, project, user, state, .. } = &pipeline.line;
         let columns = MetricColumns::read(client, [id.as_str()].into_iter(), output).await?;
-        let metrics = columns.experiment(id).map(|it| track::metrics(&it.tracking.metrics)).unwrap_or_default();
+        let metrics = columns.experiment(id).map(|it| tracking::metrics(&it.tracking.metrics)).unwrap_or_default();
         let change = if *state == PipelineStatus::Running { None } else { changes::read_or_warn(client, id).await };
         let mut is_newest = false;
         if *state != PipelineStatus::Completed && own_user(client).await? == *user {

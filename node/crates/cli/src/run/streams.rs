@@ -6,7 +6,7 @@ use api::job::JobDetails;
 use api::job::session::SHELL_COMMAND;
 use api::submit::SubmitRequest;
 
-use crate::jobs::follow;
+use crate::follow;
 use crate::output::say;
 use crate::session::shell::attach_to_run;
 use client::error::CliError;

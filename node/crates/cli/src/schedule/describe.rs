@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use comfy_table::Cell;
 
-use crate::jobs::changes::MetricColumns;
+use crate::output::metric_columns::MetricColumns;
 use crate::output::time::{date, exact, length, now_unix_ms};
 use crate::output::{Printer, fields, serde_text, table};
 use api::schedule::{ScheduleDetails, ScheduleInfo, SchedulePreview, TickInfo, TickTime};

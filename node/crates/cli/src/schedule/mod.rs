@@ -9,8 +9,8 @@ use hyper::Method;
 use super::args::{PipelineFollowArgs, ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
 use super::exit::Exit;
 use super::output::{Printer, fields, print_done, say};
-use crate::jobs::follow;
-use crate::jobs::follow::LogStart;
+use crate::follow;
+use crate::follow::LogStart;
 use api::Done;
 use api::schedule::{
     AddScheduleRequest, RunScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo,
@@ -34,7 +34,7 @@ pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, outpu
         ScheduleCommand::Show { schedule, all } => {
             let details = details(&mut client, &schedule.name).await?;
             let runs = details.history.iter().filter_map(|row| row.job.as_deref().or(row.pipeline.as_deref()));
-            let metrics = crate::jobs::changes::MetricColumns::read(&mut client, runs, output).await?;
+            let metrics = crate::output::metric_columns::MetricColumns::read(&mut client, runs, output).await?;
             return output.finish(&details, |details| describe::overview(details, &metrics, all, output));
         }
         ScheduleCommand::List { of } => {

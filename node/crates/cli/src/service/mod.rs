@@ -17,7 +17,7 @@ use super::args::{
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::page;
-use crate::jobs::follow;
+use crate::follow;
 use api::Done;
 use api::error::ErrorCode;
 use api::service::{

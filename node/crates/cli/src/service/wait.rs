@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::details;
-use crate::jobs::follow::{interruptible, is_passing, reconnect};
+use crate::follow::{interruptible, is_passing, reconnect};
 use crate::output::{for_people, say, serde_text};
 use api::service::{ReplicaInfo, ReplicaState, ServiceDetails, ServiceStatus};
 use client::error::CliError;

@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep};
 
 use super::args::ExecArgs;
 use super::exit::Exit;
-use super::jobs::fetching::FetchLine;
-use super::jobs::follow::{self, how};
 use super::output::say;
+use crate::follow;
+use crate::follow::how;
+use crate::follow::waits::FetchLine;
 use client::error::{CliError, plain};
 use client::find_job::{find_job, find_work};
 use client::{Client, segment};

@@ -13,7 +13,7 @@ use super::relay::{self, Relay, SessionEnd};
 use super::{EndSignals, LOOK_MAX, MOMENT, SessionStream, ended, explain_loss, open, wait_for_start};
 use crate::args::{ShellArgs, SubmitArgs};
 use crate::exit::Exit;
-use crate::jobs::follow::{interruptible, is_passing};
+use crate::follow::{interruptible, is_passing};
 use crate::output::say;
 use crate::submit::submit_job;
 use client::error::CliError;

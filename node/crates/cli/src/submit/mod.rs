@@ -11,8 +11,8 @@ use serde::Serialize;
 use super::args::SubmitArgs;
 use super::exit::Exit;
 use super::output::{Printer, fields, say};
-use crate::jobs::follow;
-use crate::jobs::follow::LogStart;
+use crate::follow;
+use crate::follow::LogStart;
 use crate::output::time::now_unix_ms;
 use api::job::JobStatus;
 use api::submit::{CACHE_MODE, Choices, SubmitRequest, SubmitResponse};
@@ -209,7 +209,7 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
     request.shared_directory |= has_nodes && is_undecided && args.files().is_some() && !is_batch(&request.command);
     if args.is_run {
-        crate::run::complete(&mut request)?;
+        complete_run(&mut request)?;
     }
     // The cache mode of this process is inherited, unless `--env` sets another one.
     if let Some(mode) = std::env::var(CACHE_MODE).ok().filter(|mode| !mode.is_empty()) {
@@ -218,6 +218,13 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     // The node makes the same check, but only after the upload.
     request.check().map_err(CliError::Refused)?;
     Ok(request)
+}
+
+/// Adds what `run` asks for and `submit` does not.
+fn complete_run(request: &mut SubmitRequest) -> Result<(), CliError> {
+    Choices::edit(&mut request.env, |it| it.is_run = true);
+    // A batch script can ask for an array.
+    api::options::entrances::RUN.check_request(request, "").map_err(CliError::Refused)
 }
 
 /// The project from `--project`, or else that of the directory.

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::args::{SweepCommand, SweepExtendArgs, SweepListArgs, SweepReportArgs, SweepResumeArgs};
 use super::exit::Exit;
 use super::output::{Printer, print_done, say, table};
-use crate::jobs::follow::{is_passing, reconnect};
+use crate::follow::{is_passing, reconnect};
 use crate::output::time::{ago, now_unix_ms};
 use api::Done;
 use api::job::JobDetails;

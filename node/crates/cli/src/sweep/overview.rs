@@ -3,9 +3,9 @@
 use comfy_table::{Cell, Color};
 
 use super::{chart, trials, word};
-use crate::jobs::track::shortened;
-use crate::jobs::track::shown;
 use crate::output::time::{length, now_unix_ms};
+use crate::output::tracking::shortened;
+use crate::output::tracking::shown;
 use crate::output::{Printer, screen, table};
 use api::job::{JobDetails, JobPage};
 use api::sweep::{

@@ -11,7 +11,7 @@ use super::overview::{self, Overview};
 use super::{details, last_round, word};
 use crate::args::SweepFollowArgs;
 use crate::exit::Exit;
-use crate::jobs::follow::{interruptible, is_passing, reconnect};
+use crate::follow::{interruptible, is_passing, reconnect};
 use crate::output::time::length;
 use crate::output::{Printer, for_people, say, write_out};
 use api::sweep::{SweepDetails, SweepLine, SweepStatus, TrialCounts};

@@ -120,7 +120,7 @@ pub(super) async fn second_copy(
 
 fn print(kind: AssetKind, added: &AddVersionResponse, output: Printer) -> Result<(), CliError> {
     output.print(added, |added| {
-        let name = show::name_here(&added.project, &added.name);
+        let name = crate::output::lineage::name_here(&added.project, &added.name);
         let note = if added.is_new { "" } else { " (it already has this content)" };
         let alone = if added.held_by.len() == 1 { " (no other node has confirmed a copy yet)" } else { "" };
         fields(&[

@@ -19,7 +19,6 @@ use api::Done;
 use api::version::{AssetDetails, AssetInfo, Assets, ChangeAssetRequest, TransferProgress, VersionFiles, VersionInfo};
 use client::error::CliError;
 use client::{Client, query, segment};
-pub(crate) use show::links_text;
 
 pub(crate) async fn run(
     mut client: Client,
@@ -42,7 +41,7 @@ pub(crate) async fn run(
                 output.print(&files, show::files_text)?;
             } else {
                 let makers = details.versions.iter().take(show::SHOWN).map(|version| version.job.as_str());
-                let metrics = crate::jobs::changes::MetricColumns::read(&mut client, makers, output).await?;
+                let metrics = crate::output::metric_columns::MetricColumns::read(&mut client, makers, output).await?;
                 output.print(&details, |details| show::details_text(details, &metrics))?;
             }
         }

@@ -7,7 +7,8 @@ use proto::ByteSize;
 use proto::version::AssetKind;
 use serde_json::Value;
 
-use crate::jobs::changes::MetricColumns;
+use crate::output::lineage::{code_text, links_text, name_here};
+use crate::output::metric_columns::MetricColumns;
 use crate::output::time::{ago, date, now_unix_ms};
 use crate::output::{fields, table};
 use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo, VersionLink, full_name};
@@ -39,18 +40,6 @@ pub(super) fn size_text(version: &VersionInfo) -> String {
         (0, bytes) => ByteSize(bytes).to_string(),
         (files, bytes) => format!("{}, {}", counted(files, "file"), ByteSize(bytes)),
     }
-}
-
-/// A name as a user in this directory writes it.
-pub(super) fn name_here(project: &str, name: &str) -> String {
-    if client::project::here().is_ok_and(|here| here == project) { name.to_owned() } else { full_name(project, name) }
-}
-
-pub(crate) fn links_text(links: &[VersionLink]) -> String {
-    let text = |link: &VersionLink| {
-        format!("{} {}@{}", AssetKind::from(link.kind), name_here(&link.project, &link.name), link.label)
-    };
-    links.iter().map(text).collect::<Vec<_>>().join("\n")
 }
 
 pub(super) fn list_text(kind: AssetKind, assets: &[AssetInfo]) -> String {
@@ -95,12 +84,6 @@ pub(super) fn aliases_text(asset: &AssetInfo, aliases: &[String]) -> String {
     aliases.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-pub(crate) fn code_text(job: &LineageJob) -> String {
-    let changes =
-        if job.is_dirty { format!(", with uncommitted changes (fnode job diff {})", job.id) } else { String::new() };
-    format!("{}{changes}", job.commit)
-}
-
 fn job_text(job: &LineageJob) -> String {
     format!("{} {} ({})", job.id, if job.name.is_empty() { &job.project } else { &job.name }, job.user)
 }
@@ -139,8 +122,8 @@ pub(super) fn details_text(details: &AssetDetails, metrics: &MetricColumns) -> S
         ("command", maker.command.join(" ")),
         ("code", code_text(&maker)),
         ("made from", links_text(&maker.read)),
-        ("params", crate::jobs::track::param_lines(&as_line, &maker.params)),
-        ("metrics", crate::jobs::track::metrics(&maker.metric_summaries)),
+        ("params", crate::output::tracking::param_lines(&as_line, &maker.params)),
+        ("metrics", crate::output::tracking::metrics(&maker.metric_summaries)),
         ("used by", used.join("\n")),
         ("services", details.services.join(", ")),
     ]);

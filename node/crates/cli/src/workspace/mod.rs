@@ -19,8 +19,8 @@ use proto::workspace::{DISK_FULL, SAVE_FAILED};
 use super::args::{LogsArgs, WorkspaceCommand};
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
-use super::{cluster, page};
-use crate::jobs::follow;
+use super::page;
+use crate::follow;
 use client::error::CliError;
 use client::fetch::place;
 use client::report::counted;
@@ -204,7 +204,7 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
 
 async fn remove(mut client: Client, name: &str, is_sure: bool, output: Printer) -> Result<Exit, CliError> {
     let _: WorkspaceDetails = client.get(&route(name, "")).await?;
-    if !is_sure && !cluster::confirmed(&format!("Delete all files and saves of workspace {name}?"))? {
+    if !is_sure && !crate::output::question::confirmed(&format!("Delete all files and saves of workspace {name}?"))? {
         return Err(CliError::usage(format!("this would delete all files of workspace {name}"), "add --yes"));
     }
     print_done(&client.delete(&route(name, "")).await?, output)

@@ -15,7 +15,7 @@ use proto::cluster::environments::NO_ENVIRONMENTS_FACT;
 
 use crate::args::{DoctorArgs, SubmitArgs};
 use crate::exit::Exit;
-use crate::jobs::follow::interruptible;
+use crate::follow::interruptible;
 use crate::output::{Printer, say};
 use client::error::CliError;
 use client::options::of_values;

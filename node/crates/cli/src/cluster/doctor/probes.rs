@@ -13,7 +13,7 @@ use proto::GroupId;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use crate::jobs::follow::{how, wait};
+use crate::follow::{how, wait};
 use crate::output::time::now_unix_ms;
 use client::Client;
 use client::error::CliError;

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use serde_json::Value;
 
 use crate::args::ExportFormat;
-use crate::jobs::columns::{number, special, text};
+use api::job::columns::{number, special, text};
 use client::error::CliError;
 
 /// The type of a column. A column with values of different types is text.

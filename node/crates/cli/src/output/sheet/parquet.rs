@@ -13,7 +13,7 @@ use parquet::schema::types::Type;
 use serde_json::Value;
 
 use super::{ColumnKind, SheetColumn, broken};
-use crate::jobs::columns::{number, text};
+use api::job::columns::{number, text};
 use client::error::CliError;
 
 /// Number of rows in a row group of a Parquet file. They are held in memory. Large groups are faster to read, and a

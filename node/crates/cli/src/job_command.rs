@@ -2,9 +2,10 @@
 
 use api::job::MarkRequest;
 
-use super::{compare, follow, get, graph, job_files, origin, record, rerun, waiting};
 use crate::args::JobCommand;
 use crate::exit::Exit;
+use crate::follow;
+use crate::jobs::{compare, get, graph, job_files, origin, record, rerun, waiting};
 use crate::output::Printer;
 use crate::{jobs, levers};
 use client::Client;

@@ -19,12 +19,12 @@ const PARAMS_MAX: usize = screen::LINES_MAX;
 
 /// Adds the parameters from `--params`, a file or a sweep to those that the job has logged. The names of nested ones are
 /// joined with dots, as in `--where`.
-pub(super) fn add_given_params(job: &mut JobLine) {
+pub(crate) fn add_given_params(job: &mut JobLine) {
     let mut params = std::mem::take(&mut job.tracking.params);
     let mut open = Vec::from_iter(job.tracking.all_params(&job.recorded.take().unwrap_or_default().params_json));
     let mut given = serde_json::Map::new();
     while let Some((name, value)) = open.pop() {
-        match value.as_object().filter(|_| super::columns::special(&value).is_none()) {
+        match value.as_object().filter(|_| api::job::columns::special(&value).is_none()) {
             Some(nested) => open.extend(nested.iter().map(|(key, value)| (format!("{name}.{key}"), value.clone()))),
             None => {
                 // A script that gets `batch-size` logs it as `batch_size`.
@@ -103,7 +103,7 @@ pub(crate) fn metric_columns(jobs: &[JobLine], all: bool, query: &str) -> Vec<(S
 
 /// The ranks of the columns of parameters, and then of metrics. Two parameters that differ alternate with a metric, after
 /// the columns that `query` names.
-pub(super) fn ranks(
+pub(crate) fn ranks(
     jobs: &[JobLine],
     params: &[&str],
     metrics: &[(String, Vec<String>)],
@@ -165,7 +165,7 @@ pub(crate) fn params(job: &JobDetails) -> String {
 }
 
 /// The JSON of `--params`. A terminal shows a large object like the logged parameters.
-pub(super) fn given_params(job: &JobDetails) -> String {
+pub(crate) fn given_params(job: &JobDetails) -> String {
     match serde_json::from_str::<BTreeMap<String, Value>>(&job.params_json) {
         Ok(given) if screen::width().is_some_and(|width| job.params_json.len() > width / 2) => {
             param_lines(&job.line, &given)

@@ -1,6 +1,8 @@
 //! Follows the output of a job, waits for its end, and receives events of the cluster. Ctrl-C ends the command at
 //! once, and the job continues. If the daemon restarts, the command reconnects and no output is lost.
 
+pub(crate) mod waits;
+
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io::{IsTerminal as _, Write as _};
@@ -12,10 +14,9 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::fetching::{FetchLine, explain_waits};
 use crate::args::LogsArgs;
 use crate::exit::Exit;
-use crate::jobs::alone;
+use crate::follow::waits::{FetchLine, explain_waits};
 use crate::output::notes::NoteFilter;
 use crate::output::{Printer, say, write_out};
 use api::error::ErrorCode;
@@ -314,7 +315,7 @@ pub async fn wait(client: &mut Client, id: &str, deadline: Option<Instant>) -> R
     FetchLine.during(client.another(), id, wait_quietly(client, id, deadline)).await
 }
 
-pub(super) async fn wait_quietly(
+pub(crate) async fn wait_quietly(
     client: &mut Client,
     id: &str,
     deadline: Option<Instant>,
@@ -579,4 +580,9 @@ mod tests {
         assert!(is_passing(&refusal(ErrorCode::Timeout)));
         assert!(!is_passing(&refusal(ErrorCode::NotFound)));
     }
+}
+
+/// A note for a result that only this node has stored. It can still change.
+pub(crate) fn alone(job: &JobLine) -> &'static str {
+    if job.provisional { " (only stored on this node)" } else { "" }
 }
