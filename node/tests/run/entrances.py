@@ -1,19 +1,27 @@
 """Every way to start work, as a function that takes one experiment through it. `test_entrances.py` compares them."""
 
 import json
-import sys
 
 from node.tests.run.desk_case import ROOT, until
 
 ENTRANCES = []
 
 
-def entrance(*covers, is_many=False, has_checkpoint=True, has_dataset=True, is_change=False):
+def entrance(
+    *covers,
+    is_many=False,
+    has_checkpoint=True,
+    has_dataset=True,
+    is_change=False,
+    names_directory=False,
+    has_times=True,
+):
     """`covers` are the commands and the source files that the function tries. A change has had another shell before."""
 
     def register(function):
         function.covers, function.is_many, function.is_change = covers, is_many, is_change
         function.has_checkpoint, function.has_dataset = has_checkpoint, has_dataset
+        function.names_directory, function.has_times = names_directory, has_times
         ENTRANCES.append(function)
         return function
 
@@ -26,7 +34,7 @@ class Submitter:
     def __init__(self, case, experiment, entrance):
         self.case, self.lab, self.experiment = case, case.lab, experiment
         self.name = f"{entrance.__name__.replace('_', '-')}-{experiment.seed}"
-        self.said = ""
+        self.said, self.streams = "", None
         self.cleanups = []
         self.rate = experiment.rate
         self.command = ["python3", "probe.py", "--rate", str(self.rate)]
@@ -41,9 +49,13 @@ class Submitter:
         # The job of these options fails, and reports nothing.
         self.failing = [*self.options, "--env=REPORT="]
 
-    def execute(self, command, is_earlier=False, code=0, **variables):
+    def execute(self, command, is_earlier=False, code=0, is_filter=False, **variables):
         shell = self.experiment.earlier_shell if is_earlier else self.experiment.shell
-        done = self.lab.execute(list(map(str, command)), {**shell, **variables}, cwd=self.experiment.directory)
+        variables = {**shell, **self.experiment.activation, **variables, "FILTER": "1" if is_filter else None}
+        done = self.lab.execute(
+            list(map(str, command)), variables, cwd=self.experiment.directory, input="some rows" * is_filter
+        )
+        self.streams = done if is_filter else None
         self.case.assertEqual(done.returncode, code, f"{self.name}: {done.stdout}{done.stderr}")
         self.said += "" if is_earlier else done.stdout + done.stderr
         return done.stdout
@@ -51,14 +63,14 @@ class Submitter:
     def fnode(self, *words, **more):
         return self.execute(self.lab.command("desk", *words), **more)
 
-    def laptop(self, *words):
-        return self.execute([*self.case.program, *words])
+    def laptop(self, *words, **more):
+        return self.execute([*self.case.program, *words], **more)
 
     def python(self, code):
         path = ":".join(filter(None, [self.experiment.shell.get("PYTHONPATH"), str(ROOT / "node/sdk")]))
         variables = {"FNODE_HOME": self.lab.home("desk"), "FNODE_BIN": self.lab.program, "PYTHONPATH": path}
         start = f"import foundations, subprocess; command, keys, rate = {self.command}, {self.keys}, {self.rate}\n"
-        self.execute([sys.executable, "-Bc", start + code], FOUNDATIONS_COMMAND_LINE="True", **variables)
+        self.execute([self.experiment.python, "-Bc", start + code], FOUNDATIONS_COMMAND_LINE="True", **variables)
 
     def definition(self, content):
         """A file that is not sent."""
@@ -93,7 +105,7 @@ class Submitter:
 
 @entrance("fnode run")
 def run(user):
-    user.fnode("run", *user.options, "--params", user.params, *user.command)
+    user.fnode("run", *user.options, "--params", user.params, *user.command, is_filter=True)
 
 
 @entrance("fnode submit")
@@ -111,7 +123,7 @@ def batch_script(user):
     user.fnode("submit", *user.options, "--params", user.params, "--sbatch", "batch.sh", *user.command)
 
 
-@entrance("fnode shell", has_checkpoint=False)
+@entrance("fnode shell", names_directory=True, has_checkpoint=False)
 def shell(user):
     user.fnode("shell", ".", *user.options, "--", *user.command)
 
@@ -192,18 +204,18 @@ def edited_schedule(user):
     user.at_night()
 
 
-@entrance("fnode service start", has_checkpoint=False)
+@entrance("fnode service start", names_directory=True, has_checkpoint=False)
 def service(user):
     user.service(user.options)
 
 
-@entrance("fnode service update", has_checkpoint=False, is_change=True)
+@entrance("fnode service update", names_directory=True, has_checkpoint=False, is_change=True)
 def updated_service(user):
     user.service(user.failing, is_earlier=True)
     user.fnode("service", "update", user.name, ".", "--no-wait", user.report)
 
 
-@entrance("fnode workspace start", has_checkpoint=False, has_dataset=False)
+@entrance("fnode workspace start", names_directory=True, has_times=False, has_checkpoint=False, has_dataset=False)
 def workspace(user):
     user.cleanups.append(["workspace", "remove", user.name, "--yes"])
     user.fnode("workspace", "start", user.name, ".", "--no-wait", "--print", *user.options)
@@ -229,7 +241,7 @@ def python_call(user):
 
 @entrance("node/sdk/foundations/_laptop/submit.py")
 def laptop_run(user):
-    user.laptop("run", *user.options, "--params", user.params, "--", *user.command)
+    user.laptop("run", *user.options, "--params", user.params, "--", *user.command, is_filter=True)
 
 
 @entrance(is_many=True)

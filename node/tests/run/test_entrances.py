@@ -1,6 +1,6 @@
 """A seeded project and shell go through every way to start work. The oracle is the same command by hand.
 
-Each job must see the same files, variables and parameters, or its submission must name the difference.
+Each job must see the same files, times, packages, variables, parameters and streams, and its submission must not warn.
 FNODE_TEST_SEEDS=200 tries the seeds 0 to 199, and FNODE_TEST_SEEDS=17-17 one of them.
 """
 
@@ -9,6 +9,8 @@ import os
 import pathlib
 import random
 import re
+import subprocess
+import sys
 import tempfile
 
 from node.tests.run import desk_case
@@ -27,7 +29,7 @@ NO_ENTRANCES = {
     "node/sdk/foundations/optuna/_distribute.py": "it submits what _sweeps/shipping.py has prepared",
 }
 PROBE = """
-import argparse, importlib.util, json, os, pathlib, socket, time
+import argparse, importlib.util, json, os, pathlib, socket, sys, time
 
 parser = argparse.ArgumentParser()
 parser.add_argument("--rate", type=float)
@@ -36,16 +38,23 @@ parser.add_argument("--stay")
 given = parser.parse_args()
 if not given.report and not given.stay:
     raise SystemExit(1)
-files = [path for path in pathlib.Path().rglob("*") if path.is_file() and not path.parts[0].startswith(".")]
+paths = [path for path in pathlib.Path().rglob("*") if not path.parts[0].startswith(".")]
+paths += pathlib.Path("../beside").rglob("*")
+files = [path for path in paths if path.is_file()]
 params = os.environ.get("FNODE_PARAMS_FILE")
 seen = {
     "files": {str(path): [path.read_text(), bool(path.stat().st_mode & 0o100)] for path in files},
+    "times": {str(path): path.stat().st_mtime_ns for path in paths},
+    "package": importlib.util.find_spec("own_package") and importlib.import_module("own_package").VERSION,
     "variables": dict(os.environ, PYTHONPATH=bool(importlib.util.find_spec("own_helper"))),
     "rates": [given.rate, *([json.load(open(params))["rate"]] if params else [])],
 }
 report = pathlib.Path(REPORTS, (given.report or "earlier") + ".part")
 report.write_text(json.dumps(seen))
 report.rename(report.with_suffix(".json"))
+if os.environ.get("FILTER"):
+    print("reading", file=sys.stderr)
+    print(sys.stdin.read().upper())
 if given.stay:
     listener = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
     time.sleep(600)
@@ -73,13 +82,22 @@ def seeds():
     return range(int(first), int(last) + 1) if last else range(int(first))
 
 
+def without(by_path, starts):
+    return {path: value for path, value in by_path.items() if not path.startswith(starts)}
+
+
 class Experiment:
     """A project in which its user has worked before, and the shell of that user."""
 
     def __init__(self, case, seed):
         chance = random.Random(seed)
+        self.activation = {}
         self.case, self.seed, self.rate = case, seed, chance.choice([0.5, 0.03, 0.7])
         self.directory = case.project = pathlib.Path(tempfile.mkdtemp(prefix="project", dir=case.lab.base))
+        # The two seeds of the gate differ in both.
+        self.is_below, self.has_environment = seed % 2 == 1, seed % 4 in (0, 3)
+        if self.is_below:
+            self.add_repository(chance)
         self.add_files(chance)
         self.add_variables(chance)
         self.add_dataset(chance)
@@ -88,6 +106,28 @@ class Experiment:
         self.has_save = seed < 2 or chance.random() < 0.7
         if self.has_save:
             self.add_save()
+        self.python = self.add_environment(chance) if self.has_environment else sys.executable
+        self.shuffle_times(chance)
+
+    def add_repository(self, chance):
+        subprocess.run(["git", "init", "-q", self.directory], check=True)
+        self.case.write({"beside/deep/rows.csv": str(chance.random())})
+        self.directory = self.case.project = self.directory / chance.choice(["scripts", "a b"])
+
+    def add_environment(self, chance):
+        """It is on a disk that all nodes have, and no file of the project names its package."""
+        prefix = self.case.lab.shared / f"environment{self.seed}"
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", prefix], check=True)
+        (site,) = prefix.glob("lib/*/site-packages")
+        (site / "own_package.py").write_text(f"VERSION = {chance.randrange(1, 99)}")
+        self.activation = {"VIRTUAL_ENV": str(prefix), "PATH": f"{prefix}/bin:{self.case.lab.environment['PATH']}"}
+        return prefix / "bin/python"
+
+    def shuffle_times(self, chance):
+        """A fetched file keeps its time, and so stays the result of its job."""
+        for path in sorted([*self.directory.rglob("*"), *(self.directory / "../beside").rglob("*")]):
+            if "outputs" not in path.parts:
+                os.utime(path, ns=(0, chance.randrange(10**18, 17 * 10**17)))
 
     def add_files(self, chance):
         probe = f"REPORTS = {str(self.case.lab.shared)!r}\n{PROBE}"
@@ -125,23 +165,26 @@ class Entrances(desk_case.DeskCase):
         path = self.lab.shared / f"{name}.json"
         until(path.exists, f"the report of {name}")
         seen = json.loads(path.read_text())
-        seen["files"].pop("foundations_job_parameters.json", None)
+        for part in "files", "times":
+            seen[part].pop("foundations_job_parameters.json", None)
         return seen
 
-    def test_every_job_is_as_by_hand_or_its_submission_names_the_difference(self):
+    def test_every_job_is_as_by_hand_without_a_warning(self):
         for seed in seeds():
             experiment = Experiment(self, seed)
             command = ["python3", "probe.py", "--rate", str(experiment.rate)]
-            self.lab.execute(
-                command, {**experiment.shell, "REPORT": f"hand-{seed}"}, cwd=self.project
-            ).check_returncode()
+            variables = {**experiment.shell, **experiment.activation, "REPORT": f"hand-{seed}", "FILTER": "1"}
+            streams = self.lab.execute(command, variables, cwd=self.project, input="some rows")
+            streams.check_returncode()
             by_hand = self.report(f"hand-{seed}")
             for entrance in random.Random(seed).sample(ENTRANCES, len(ENTRANCES)):
                 user = Submitter(self, experiment, entrance)
                 with self.subTest(seed=seed, entrance=entrance.__name__):
                     entrance(user)
                     seen = self.report(user.name)
-                    self.compare_files(entrance, user, by_hand["files"], seen["files"])
+                    self.compare_files(entrance, experiment, by_hand, seen)
+                    self.compare_streams(user, streams)
+                    self.assertEqual(seen["package"], by_hand["package"])
                     self.compare_variables(entrance, user, by_hand["variables"], seen["variables"])
                     self.assertEqual(set(seen["rates"]), {experiment.rate})
                 for words in user.cleanups:
@@ -157,12 +200,19 @@ class Entrances(desk_case.DeskCase):
             for words in user.cleanups:
                 self.lab.call("desk", *words)
 
-    def compare_files(self, entrance, user, by_hand, seen):
-        experiment, expected = user.experiment, dict(by_hand)
-        if experiment.has_save and entrance.is_many:
-            del expected["outputs/state"]
-        self.assertNotRegex(user.said, "a checkpoint|the checkpoint in")
-        self.assertEqual(seen, expected)
+    def compare_files(self, entrance, experiment, by_hand, seen):
+        left_out = ("outputs",) * entrance.is_many + ("../",) * entrance.names_directory
+        self.assertEqual(seen["files"], without(by_hand["files"], left_out))
+        # A dataset has one time for all its users, and the node prepares the folder of the checkpoint.
+        undated = left_out + ("data",) * bool(experiment.dataset) + ("outputs",) * experiment.has_checkpoint
+        if entrance.has_times:
+            self.assertEqual(without(seen["times"], undated), without(by_hand["times"], undated))
+
+    def compare_streams(self, user, by_hand):
+        self.assertNotIn("warning", re.sub(".*keeps its earlier.*", "", user.said))
+        if user.streams:
+            self.assertEqual(user.streams.stdout, by_hand.stdout)
+            self.assertEqual(re.sub("(?m)^fnode: .*\n", "", user.streams.stderr), by_hand.stderr)
 
     def compare_variables(self, entrance, user, by_hand, seen):
         experiment = user.experiment

@@ -241,5 +241,5 @@ pub(crate) fn without_namespaces(nodes: &[NodeStatus]) -> Option<String> {
     }
     let lines: Vec<String> = remedies.iter().map(|(remedy, names)| format!("{}: {remedy}", names.join(", "))).collect();
     let text = format!("{}\n{}", exec::namespaces::LOSS, lines.join("\n"));
-    (!lines.is_empty()).then(|| fields(&[(NO_NAMESPACES_FACT, text)]).trim_end().to_owned())
+    (!lines.is_empty()).then(|| crate::output::fields(&[(NO_NAMESPACES_FACT, text)]).trim_end().to_owned())
 }
