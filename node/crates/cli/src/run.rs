@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use api::job::JobDetails;
-use api::submit::{Choices, SubmitRequest};
+use api::submit::Choices;
 use proto::Manifest;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

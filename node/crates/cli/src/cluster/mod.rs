@@ -12,7 +12,7 @@ pub(crate) mod storage;
 pub mod temporary;
 pub(crate) mod usage;
 
-use std::io::{IsTerminal as _, Read as _, Write as _};
+use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use super::exit::Exit;
 use super::jobs;
 use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
 use crate::output::question::confirmed;
+use proto::model::capacity::NO_NAMESPACES_FACT;
 use crate::output::time::{ago, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{

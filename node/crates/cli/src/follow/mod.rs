@@ -21,7 +21,7 @@ use crate::output::notes::NoteFilter;
 use crate::output::{Printer, say, write_out};
 use api::error::ErrorCode;
 use api::http::{ATTEMPT_HEADER, OFFSET_HEADER};
-use api::job::{AttemptInfo, JobDetails, JobStatus};
+use api::job::{AttemptInfo, JobDetails, JobLine, JobStatus};
 use client::error::CliError;
 use client::find_job::find_job;
 use client::submit::active_environment::explain_missing;

@@ -3,8 +3,8 @@
 
 use api::error::ErrorCode;
 use api::job::compare::{CompareKind, CompareRow};
-use api::job::experiment::{ExperimentChange, ExperimentResult, REQUESTED_MAX};
-use api::job::{JobLine, JobPage, columns, relevance};
+use api::job::experiment::{ExperimentChange, ExperimentResult};
+use api::job::{JobLine, columns};
 use comfy_table::Cell;
 use serde::Serialize;
 

@@ -16,7 +16,7 @@ use client::{Client, query};
 
 const MAYBE_COPIED: &str = " (it was submitted with this content, and may have only copied or touched it)";
 
-pub(super) async fn origin(
+pub(crate) async fn origin(
     mut client: Client,
     file: &Path,
     project: Option<String>,

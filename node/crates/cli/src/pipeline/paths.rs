@@ -78,7 +78,7 @@ pub(super) fn leave_out(definition: &mut PipelineDefinition, jobs: &[SubmitArgs]
 fn is_fetched(path: &Path) -> bool {
     match path.read_dir().ok().filter(|_| !path.is_symlink()) {
         Some(mut entries) => entries.any(|entry| entry.is_ok_and(|entry| is_fetched(&entry.path()))),
-        None => client::fetch::merge::fetched_from(path).is_some(),
+        None => client::fetch::record::fetched_from(path).is_some(),
     }
 }
 

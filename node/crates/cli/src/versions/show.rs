@@ -7,11 +7,11 @@ use proto::ByteSize;
 use proto::version::AssetKind;
 use serde_json::Value;
 
-use crate::output::lineage::{code_text, links_text, name_here};
+use crate::output::lineage::{code_text, links_text};
 use crate::output::metric_columns::MetricColumns;
 use crate::output::time::{ago, date, now_unix_ms};
 use crate::output::{fields, table};
-use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo, VersionLink, full_name};
+use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo};
 use client::report::counted;
 
 /// Number of versions and of jobs in the text. `--json` has more.

@@ -1,7 +1,5 @@
 //! Says what to do when a job has failed because a package is missing.
 
-use std::path::Path;
-
 use api::job::{JobDetails, JobStatus};
 use api::submit::ACTIVE_PACKAGES;
 
