@@ -180,6 +180,9 @@ class Entrances(desk_case.DeskCase):
             for entrance in random.Random(seed).sample(ENTRANCES, len(ENTRANCES)):
                 user = Submitter(self, experiment, entrance)
                 with self.subTest(seed=seed, entrance=entrance.__name__):
+                    if experiment.has_environment and entrance.__name__.startswith("laptop"):
+                        self.assertRaisesRegex(AssertionError, "the active environment of a laptop", entrance, user)
+                        continue
                     entrance(user)
                     seen = self.report(user.name)
                     self.compare_files(entrance, experiment, by_hand, seen)

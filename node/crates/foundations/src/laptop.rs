@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{AtlasError, Console, PARAMS_FILE, Submission, add_root_to_python_path};
-use api::submit::{Choices, SubmitRequest};
+use api::submit::{Choices, Packages, SubmitRequest};
 use cli::args::{Cli, Command, RunArgs, SubmitArgs, separate_command};
 use cli::error::explain_usage;
 use cli::exit::Exit;
@@ -43,6 +43,8 @@ pub(crate) struct PlanInput {
     /// The folder of the repository in which the user stands.
     start: String,
     has_separate_streams: bool,
+    /// The programs of the active environment, if that has packages.
+    environment_programs: Option<BTreeSet<String>>,
     /// The files of the bundle that may list packages. `None` until the laptop has read its directory.
     package_files: Option<BTreeSet<String>>,
 }
@@ -91,7 +93,11 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     let no_bundle = args.files().is_none();
     args.options = args.options.without("no-bundle");
     args.is_run = input.is_run;
+    let has_files = input.package_files.is_some();
     let mut request = checked_request(&args, input.package_files)?;
+    if let Some(programs) = input.environment_programs.as_ref().filter(|_| has_files) {
+        check_packages(&request, programs)?;
+    }
     request.set_umask(input.umask.unwrap_or(api::submit::USUAL_UMASK));
     if is_of_foundations {
         add_root_to_python_path(&mut request);
@@ -150,4 +156,20 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
     note.inspect(|note| say(&format!("fnode: {note}")));
     request.set_files(String::new(), environment, None);
     Ok(request)
+}
+
+/// The packages of another system may not exist for Linux, so no node builds the environment of a laptop again.
+fn check_packages(job: &SubmitRequest, programs: &BTreeSet<String>) -> Result<(), CliError> {
+    let has_chosen = job.environment.is_some() || job.image.is_some() || job.packages() != Packages::Automatic;
+    let mut words = job.command.iter().flat_map(|argument| argument.split([' ', '/', ';']));
+    let may_use_it = words.any(|word| {
+        word.starts_with("python") || word.ends_with(".py") || word.ends_with(".sh") || programs.contains(word)
+    });
+    if has_chosen || !may_use_it {
+        return Ok(());
+    }
+    Err(CliError::usage(
+        "the job cannot get the active environment of a laptop",
+        "list its packages in a requirements.txt, or add --no-env for the Python of the node",
+    ))
 }

@@ -10,7 +10,7 @@ from typing import Any, Sequence
 from .. import _client, _console, _project, _shell, _system
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, fetched, hub, listing, plans, private_files, slips, text, upload
+from . import checkout, environment, fetched, hub, listing, plans, private_files, slips, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -34,6 +34,8 @@ class Submission:
         """Checks the options. Without `directory`, they name it. With ``.``, the job gets the repository around it."""
         self._transport, self._client, self._body, self._say = transport, _client.Client(transport), body, say
         body["umask"] = _umask()
+        active = os.environ.get("VIRTUAL_ENV") or os.environ.get("CONDA_PREFIX")
+        body["environment_programs"] = environment.programs(environment.of_caller() if "submission" in body else active)
         self._directory, self._copies = directory, Copies()
         directory = directory and os.path.abspath(directory)
         self.root = ""

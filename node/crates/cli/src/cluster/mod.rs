@@ -29,7 +29,6 @@ use super::exit::Exit;
 use super::jobs;
 use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
 use crate::output::question::confirmed;
-use proto::model::capacity::NO_NAMESPACES_FACT;
 use crate::output::time::{ago, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{
@@ -42,6 +41,7 @@ use client::error::CliError;
 use client::report::counted;
 use client::{Client, segment};
 use proto::ByteSize;
+use proto::model::capacity::NO_NAMESPACES_FACT;
 
 /// Maximum time between two updates of `status --watch`. Events cause additional updates.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
