@@ -124,6 +124,13 @@ async fn add_needs(jobs: &Arc<Jobs>, run: &LocalAttempt, earlier: &mut EarlierOu
     let follows_all = needs::follows_all(&run.spec);
     wait_for(jobs, direct.iter().copied().map(JobId::only).collect(), follows_all).await?;
     let mut steps = earlier_steps(jobs, run).await?;
+    let submitted = match run.spec.bundle.map(|bundle| bundle.manifest) {
+        Some(id) => match jobs.replication.fetch_manifest(id).await {
+            Ok(files) => files,
+            Err(_) => return Err(super::missing::files(jobs, id, "the files of its directory").await),
+        },
+        None => Manifest::default(),
+    };
     let mut ended = BTreeSet::from_iter(direct.into_iter().filter(|_| follows_all));
     for step in steps.iter_mut().rev() {
         let job = JobId::only(step.group);
@@ -137,19 +144,14 @@ async fn add_needs(jobs: &Arc<Jobs>, run: &LocalAttempt, earlier: &mut EarlierOu
         }
         for (_, record) in source.jobs.iter().filter(|_| step.shares_paths) {
             let Some(id) = outputs_for(jobs, &run.spec.user, job, record).await? else { continue };
-            step.output.outputs.push(read_outputs(jobs, id).await?);
+            let files = read_outputs(jobs, id).await?;
+            let is_used = step.output.adds_files || files.files.iter().any(|file| submitted.get(&file.path).is_some());
+            step.output.outputs.push(files);
             let input = StepInput { step: step.spec.name.clone(), path: ".".to_owned(), pattern: String::new() };
-            earlier.needed.extend(step.output.adds_files.then(|| input.with_files(id)));
+            earlier.needed.extend(is_used.then(|| input.with_files(id)));
         }
     }
     earlier.needed.reverse();
-    let submitted = match run.spec.bundle.map(|bundle| bundle.manifest) {
-        Some(id) => match jobs.replication.fetch_manifest(id).await {
-            Ok(files) => files,
-            Err(_) => return Err(super::missing::files(jobs, id, "the files of its directory").await),
-        },
-        None => Manifest::default(),
-    };
     earlier.changes = needs::combine(&run.spec, &submitted, steps).map_err(StartFailure::System)?;
     Ok(())
 }
