@@ -14,14 +14,14 @@ def entrance(
     has_dataset=True,
     is_change=False,
     names_directory=False,
-    has_times=True,
+    is_workspace=False,
 ):
     """`covers` are the commands and the source files that the function tries. A change has had another shell before."""
 
     def register(function):
         function.covers, function.is_many, function.is_change = covers, is_many, is_change
         function.has_checkpoint, function.has_dataset = has_checkpoint, has_dataset
-        function.names_directory, function.has_times = names_directory, has_times
+        function.names_directory, function.is_workspace = names_directory, is_workspace
         ENTRANCES.append(function)
         return function
 
@@ -215,7 +215,7 @@ def updated_service(user):
     user.fnode("service", "update", user.name, ".", "--no-wait", user.report)
 
 
-@entrance("fnode workspace start", names_directory=True, has_times=False, has_checkpoint=False, has_dataset=False)
+@entrance("fnode workspace start", names_directory=True, is_workspace=True, has_checkpoint=False, has_dataset=False)
 def workspace(user):
     user.cleanups.append(["workspace", "remove", user.name, "--yes"])
     user.fnode("workspace", "start", user.name, ".", "--no-wait", "--print", *user.options)

@@ -187,7 +187,8 @@ class Entrances(desk_case.DeskCase):
                     seen = self.report(user.name)
                     self.compare_files(entrance, experiment, by_hand, seen)
                     self.compare_streams(user, streams)
-                    self.assertEqual(seen["package"], by_hand["package"])
+                    # A workspace is a place to work in, and keeps an environment of its own.
+                    self.assertEqual(seen["package"], None if entrance.is_workspace else by_hand["package"])
                     self.compare_variables(entrance, user, by_hand["variables"], seen["variables"])
                     self.assertEqual(set(seen["rates"]), {experiment.rate})
                 for words in user.cleanups:
@@ -204,11 +205,13 @@ class Entrances(desk_case.DeskCase):
                 self.lab.call("desk", *words)
 
     def compare_files(self, entrance, experiment, by_hand, seen):
-        left_out = ("outputs",) * entrance.is_many + ("../",) * entrance.names_directory
+        # The program of a call is its script, which has not written the save.
+        is_other_program = entrance.__name__ == "python_call" and not experiment.has_checkpoint
+        left_out = ("outputs",) * (entrance.is_many and not is_other_program) + ("../",) * entrance.names_directory
         self.assertEqual(seen["files"], without(by_hand["files"], left_out))
         # A dataset has one time for all its users, and the node prepares the folder of the checkpoint.
         undated = left_out + ("data",) * bool(experiment.dataset) + ("outputs",) * experiment.has_checkpoint
-        if entrance.has_times:
+        if not entrance.is_workspace:
             self.assertEqual(without(seen["times"], undated), without(by_hand["times"], undated))
 
     def compare_streams(self, user, by_hand):

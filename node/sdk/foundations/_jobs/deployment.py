@@ -241,7 +241,7 @@ class _LogReader:
     def pieces(self, has_marks: bool = False) -> Iterator[bytes]:
         while True:
             try:
-                yield from self._read_attempt()
+                yield from self._read_attempt() if has_marks else map(_client.without_marks, self._read_attempt())
             except DaemonError as error:
                 if not _is_temporary(error):
                     raise
@@ -263,7 +263,7 @@ class _LogReader:
         for piece in response.chunks:
             self._report_start()
             self._offset += len(piece)
-            yield piece if has_marks else _client.without_marks(piece)
+            yield piece
         if self._attempt:
             self._previous_attempt, self._attempt, self._offset = self._attempt, "", 0
 
