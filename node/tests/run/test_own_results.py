@@ -138,6 +138,11 @@ class Checkpoints(desk_case.DeskCase):
         done = self.fnode("job", "rerun", "early", "--resume", "--fresh", ".", code=2)
         self.assertIn("would replace your out/step-1", done.stderr)
 
+    def test_a_job_that_continues_the_outputs_of_another_finds_their_order(self):
+        self.sh("touch -d 2020-01-02 a; touch -d 2020-01-01 b; touch -d 2020-01-03 c", "--name=dated")
+        done = self.fnode("job", "rerun", "dated", "--resume", "--follow", "--", "ls", "-t", "a", "b", "c")
+        self.assertEqual(done.stdout.split()[-3:], ["c", "a", "b"])
+
     def test_job_get_refuses_a_submitted_file_also_while_the_job_runs(self):
         (self.project / "out/large").write_bytes(bytes(17 << 20))
         os.utime(self.project / "out/large", (2e9, 2e9))
@@ -166,7 +171,11 @@ class Checkpoints(desk_case.DeskCase):
 class Scripts(desk_case.DeskCase):
     def by_hand(self, text):
         self.write({"train.py": f"import foundations, model\n{text}\n"})
-        variables = {"PYTHONPATH": ROOT / "node/sdk", "FNODE_HOME": self.lab.home("desk")}
+        variables = {
+            "PYTHONPATH": ROOT / "node/sdk",
+            "FNODE_HOME": self.lab.home("desk"),
+            "FOUNDATIONS_COMMAND_LINE": None,
+        }
         done = self.lab.execute([sys.executable, "-B", "train.py"], variables, cwd=self.project, timeout=60)
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout

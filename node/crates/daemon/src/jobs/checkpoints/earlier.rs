@@ -8,6 +8,7 @@ use exec::protocol::LOG_MODE;
 use proto::checkpoint::carried::{Artifacts, CarriedFiles, has_only_points};
 use proto::checkpoint::files::{saved_files, without_saves};
 use proto::directory::WRITTEN_FILE;
+use proto::directory::times::TIMES_FILE;
 use proto::history::event::AttemptFinished;
 use proto::history::record::{AttemptKey, JobRecord};
 use proto::model::codec;
@@ -76,7 +77,9 @@ impl EarlierAttempt {
             };
             let outputs = run.replication.fetch_manifest(outputs.manifest).await?;
             left.outputs = without_saves(&submitted.spec, &outputs, &saved_files(&saved));
-            left.outputs.files.retain(|file| is_wanted(&file.path) && file.path != WRITTEN_FILE);
+            left.outputs
+                .files
+                .retain(|file| is_wanted(&file.path) && ![WRITTEN_FILE, TIMES_FILE].contains(&&*file.path));
         }
         if let Some(tracked) = &attempt.tracked
             && let Some(files) = tracked.files

@@ -3,12 +3,15 @@
 
 use std::io::{BufReader, BufWriter, ErrorKind, Write as _};
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use exec::protocol::LOG_MODE;
 use proto::checkpoint::carried::CarriedFiles;
 use proto::checkpoint::files::{LOGS, OUTPUT_TIMES, TIMES, TRACK, prefixed, read_note, saved_files, without_history};
 use proto::checkpoint::moves::ancestors;
 use proto::checkpoint::saves::SaveWatch;
+use proto::directory::is_metadata_file;
+use proto::directory::times::FileTimes;
 use proto::history::record::Checkpoint;
 use proto::model::blob::{FileKind, os_path};
 use proto::model::codec;
@@ -187,18 +190,20 @@ async fn add_to_work(
     if let Err(error) = run.context.blob_link.unpack_bundle(id, providers, &work.join(STAGING)).await? {
         return Ok(Err(unpack_failure(error)));
     }
-    let moved = spawn::blocking(move || move_staged(&work, &changes)).await.map_err(|_| NodeError::Closing)?;
+    // Outputs that stand in for a checkpoint have a list of their times.
+    let dated = run.context.blobs.times_of(&changes)?;
+    let moved = spawn::blocking(move || move_staged(&work, &changes, &dated)).await.map_err(|_| NodeError::Closing)?;
     Ok(moved.map_err(|error| system(&error)))
 }
 
 /// Replaces whatever is in the way, and follows no link.
-fn move_staged(work: &Path, changes: &Manifest) -> std::io::Result<()> {
+fn move_staged(work: &Path, changes: &Manifest, dated: &FileTimes) -> std::io::Result<()> {
     let (dir, staging) = (job_files::JobDirectory::open(work)?, work.join(STAGING));
     for path in &changes.removed {
         // This ends at the first directory that is not empty.
         let _ = ancestors(path).chain([&**path]).rev().try_for_each(|it| dir.remove(&os_path(it)));
     }
-    for file in &changes.files {
+    for file in changes.files.iter().filter(|file| !is_metadata_file(&file.path)) {
         let (path, is_directory) = (os_path(&file.path), file.kind == FileKind::EmptyDirectory);
         for above in ancestors(&file.path).chain(is_directory.then_some(&*file.path)).map(os_path) {
             if dir.below(&above).is_err() {
@@ -208,7 +213,9 @@ fn move_staged(work: &Path, changes: &Manifest) -> std::io::Result<()> {
         }
         if matches!(file.kind, FileKind::File { .. }) {
             // Libraries cache by path and time, and all trials that are unpacked in one second would have both in common.
-            std::fs::File::open(staging.join(&path))?.set_modified(std::time::SystemTime::now())?;
+            let unix_ns = dated.get(&file.path, &file.kind).and_then(|unix_ns| u64::try_from(unix_ns).ok());
+            let time = unix_ns.map_or_else(SystemTime::now, |unix_ns| UNIX_EPOCH + Duration::from_nanos(unix_ns));
+            std::fs::File::open(staging.join(&path))?.set_modified(time)?;
         }
         if !is_directory {
             let rename = || std::fs::rename(staging.join(&path), work.join(&path));
