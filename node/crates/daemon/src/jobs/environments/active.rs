@@ -186,7 +186,7 @@ pub(crate) async fn failure(jobs: &Arc<Jobs>, run: &LocalAttempt, python: &Shell
         answer.as_ref().is_some_and(|it| !it.is_empty()) || (takes_any && capacity.pythons.contains(&python.version))
     });
     let has_version = takes_any && jobs.machine.capacity().pythons.contains(&python.version);
-    if able.count() >= run.spec.round().len() && !has_version {
+    if able.count() >= run.spec.round().len().max(1) && !has_version {
         return StartFailure::DataMissing(format!("Python like that of the shell, {}", python.interpreter));
     }
     StartFailure::Environment(why)

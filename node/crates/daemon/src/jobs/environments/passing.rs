@@ -82,7 +82,7 @@ pub(super) async fn unlike_first(run: &LocalAttempt, first: &FirstEnvironment, d
             |seen: &NodeView| is_allowed(run, first.node, seen) && (seen.connected || !seen.is_temporary());
         first.node != view.me && view.nodes.get(&first.node).is_some_and(is_lasting)
     });
-    if may_return && run.spec.round().len() == 1 && !run.context.is_temporary {
+    if may_return && run.spec.round().len() <= 1 && !run.context.is_temporary {
         return StartFailure::DataMissing(format!(
             "environment like the first of this job: {differences:.REASON_MAX$}"
         ));
