@@ -18,7 +18,7 @@ use cli::exit::Exit;
 use cli::interruptible;
 use cli::output::{Printer, say, table};
 use cli::settings::{Setting, SettingOrigin};
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::place::{Aside, check_free};
 use client::report::bar;
 use client::report::counted;
@@ -30,11 +30,11 @@ struct RestoreOutput {
     lacks_files: bool,
 }
 
-fn failed(error: NodeError) -> CliError {
-    CliError::Start(error.to_string())
+fn failed(error: NodeError) -> ClientError {
+    ClientError::Start(error.to_string())
 }
 
-pub(crate) async fn restore(dir: &Setting<PathBuf>, args: &RestoreArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn restore(dir: &Setting<PathBuf>, args: &RestoreArgs, output: Printer) -> Result<Exit, ClientError> {
     args.to.as_deref().map_or(Ok(()), check_free)?;
     let bar = bar(if args.check { "checking" } else { "restoring" }, output.is_json() || args.list);
     let same = bar.clone();
@@ -44,7 +44,7 @@ pub(crate) async fn restore(dir: &Setting<PathBuf>, args: &RestoreArgs, output: 
     let names = repository.names().await.map_err(failed)?;
     let start = args.from.as_deref().unwrap_or_default();
     let Some(name) = names.iter().rfind(|name| name.starts_with(start)) else {
-        return Err(CliError::Start(match names.is_empty() {
+        return Err(ClientError::Start(match names.is_empty() {
             true => format!("{} has no complete backup; check the place, or make one with fnode backup", args.place),
             false => format!("{} has no backup whose name starts with {start:?}; see --list", args.place),
         }));
@@ -87,10 +87,10 @@ async fn with_records<T>(
     (repository, info): (&Repository, &BackupInfo),
     parent: &Path,
     work: impl AsyncFnOnce(&OpenBackup<'_>) -> Result<T, NodeError>,
-) -> Result<T, CliError> {
+) -> Result<T, ClientError> {
     let dir = tempfile::Builder::new().prefix("fnode-").permissions(Permissions::from_mode(0o700)).tempdir_in(parent);
     let remedy = "free some space, or choose another directory with --to or TMPDIR";
-    let dir = dir.map_err(|source| CliError::File { verb: "write to", path: parent.to_owned(), source, remedy })?;
+    let dir = dir.map_err(|source| ClientError::File { verb: "write to", path: parent.to_owned(), source, remedy })?;
     let read = async {
         let backup = OpenBackup::open(repository, info, dir.path()).await?;
         let result = work(&backup).await;
@@ -105,7 +105,7 @@ async fn extract(
     args: &RestoreArgs,
     dest: &Path,
     report: OnProgress<'_>,
-) -> Result<RestoreOutput, CliError> {
+) -> Result<RestoreOutput, ClientError> {
     let aside = Aside::new(dest)?;
     let root = aside.files();
     let copy = async |backup: &OpenBackup<'_>| {
@@ -137,7 +137,7 @@ async fn check(
     from: (&Repository, &BackupInfo),
     args: &RestoreArgs,
     report: OnProgress<'_>,
-) -> Result<RestoreOutput, CliError> {
+) -> Result<RestoreOutput, ClientError> {
     let verify = async |backup: &OpenBackup<'_>| daemon::backup::check(backup, args.skip_missing, report).await;
     let found = with_records(from, &std::env::temp_dir(), verify).await?;
     let state = if found.damaged.is_empty() { "intact" } else { "damaged" };
@@ -149,7 +149,7 @@ async fn restore_cluster(
     args: &RestoreArgs,
     dir: &Setting<PathBuf>,
     report: OnProgress<'_>,
-) -> Result<RestoreOutput, CliError> {
+) -> Result<RestoreOutput, ClientError> {
     let (home, options) =
         (Home::new(&dir.value), RestoreOptions { skip_missing: args.skip_missing, paused: args.paused });
     let found = daemon::backup::restore(repository, info, (&home, options), report).await.map_err(failed)?;

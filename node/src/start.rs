@@ -21,7 +21,7 @@ use cli::cluster::join::read_ticket;
 use cli::exit::Exit;
 use cli::output::{Printer, fields, say};
 use client::Client;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use daemon::{Config, Home, Running};
 use server::{Api, ApiListener, Facts, Features, Sharing, WebFiles};
 
@@ -38,7 +38,7 @@ const REASON_MAX: usize = 4 << 10;
 const NO_MESSAGE: &str = "the daemon ended without an error message";
 
 /// Runs the daemon until it is stopped. With `--detach`, starts it in the background and returns when it responds.
-pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Result<Exit, ClientError> {
     let ticket = args.join.as_ref().map(|given| read_ticket(given.as_deref())).transpose()?;
     refuse_second(&settings)?;
     if let Some(count @ 1..) = args.gpus.filter(|_| !exec::inventory::gpu::has_gpu(std::path::Path::new("/"))) {
@@ -63,7 +63,7 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
     };
     let _log = crate::logging::start(&config.home);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| CliError::Start(format!("cannot start threads: {}", plain(&error))))?;
+    let runtime = runtime.map_err(|error| ClientError::Start(format!("cannot start threads: {}", plain(&error))))?;
     let result = runtime.block_on(run(config, sharing, shown, output));
     // Blocking threads that are still writing are abandoned. The journal repairs this at the next start.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -71,19 +71,19 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
 }
 
 /// On a full disk, a start fails at whatever it writes first, and a daemon in the background cannot even log that.
-fn on_full_disk(dir: &Path, error: CliError) -> CliError {
+fn on_full_disk(dir: &Path, error: ClientError) -> ClientError {
     let text = error.to_string();
     let is_full = || dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok()).is_some_and(|it| it.f_bavail == 0);
     if text.contains("No space left") || (text.contains(NO_MESSAGE) && is_full()) {
         let remedy = "free some space, or start with another --home";
-        return CliError::Start(format!("the disk of {} is full; {remedy}", dir.display()));
+        return ClientError::Start(format!("the disk of {} is full; {remedy}", dir.display()));
     }
     error
 }
 
 /// Returns an error if a daemon already runs for this data directory. This gives a clearer message than the conflict
 /// about ports and locks.
-fn refuse_second(settings: &Settings) -> Result<(), CliError> {
+fn refuse_second(settings: &Settings) -> Result<(), ClientError> {
     let home = &settings.home.value;
     let client = Client::new(home).with_any_version();
     let request = async { tokio::time::timeout(SECOND_MAX, { client }.get::<NodeInfo>("/node")).await };
@@ -93,12 +93,17 @@ fn refuse_second(settings: &Settings) -> Result<(), CliError> {
         home.display(),
         info.pid
     );
-    Err(CliError::Start(text))
+    Err(ClientError::Start(text))
 }
 
-async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, output: Printer) -> Result<Exit, CliError> {
+async fn run(
+    config: Config,
+    sharing: Sharing,
+    settings: Vec<SettingInfo>,
+    output: Printer,
+) -> Result<Exit, ClientError> {
     let home = config.home.clone();
-    let failed = |error: &dyn std::fmt::Display| CliError::Start(error.to_string().replace('\n', " "));
+    let failed = |error: &dyn std::fmt::Display| ClientError::Start(error.to_string().replace('\n', " "));
     let mut listener = ApiListener::open(&home, config.api, sharing).await.map_err(|error| failed(&error))?;
     let Running { handle, notices, addrs, is_new_cluster, ended } =
         daemon::start(Config { api: listener.addr(), ..config }).await.map_err(|error| failed(&error))?;
@@ -152,7 +157,7 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     if panicked {
         let what =
             "the daemon stopped because of a bug; please report the messages above and the output of fnode version";
-        return Err(CliError::Start(what.to_owned()));
+        return Err(ClientError::Start(what.to_owned()));
     }
     handle.departure().map_or(Ok(Exit::Done), |(_, is_whole)| super::temporary::ending(&home, is_whole))
 }
@@ -229,8 +234,8 @@ fn is_local_twin(addr: &str, info: &NodeInfo) -> bool {
     is_local(addr) && info.addrs.iter().any(|addr| !is_local(addr))
 }
 
-fn this_program() -> Result<PathBuf, CliError> {
-    std::env::current_exe().map_err(|error| CliError::Start(format!("cannot find this program: {}", plain(&error))))
+fn this_program() -> Result<PathBuf, ClientError> {
+    std::env::current_exe().map_err(|error| ClientError::Start(format!("cannot find this program: {}", plain(&error))))
 }
 
 /// The arguments with which the runner restarts the daemon after a crash. They do not include `--join` and
@@ -249,12 +254,17 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
 }
 
 /// Starts this program again in the background and waits until it responds.
-fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output: Printer) -> Result<Exit, CliError> {
+fn detach(
+    settings: &Settings,
+    args: &StartArgs,
+    ticket: Option<&Ticket>,
+    output: Printer,
+) -> Result<Exit, ClientError> {
     let home = Home::new(&settings.home.value);
     let log = home.daemon_log();
     let unwritable = |source| {
         let remedy = "give this user write access, or start with another --home";
-        CliError::File { verb: "write", path: log.clone(), source, remedy }
+        ClientError::File { verb: "write", path: log.clone(), source, remedy }
     };
     std::fs::create_dir_all(home.dir()).map_err(unwritable)?;
     let file = OpenOptions::new().create(true).append(true).open(&log).map_err(unwritable)?;
@@ -269,9 +279,9 @@ fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output
     // The daemon has its own process group, so that Ctrl-C in this terminal does not stop it.
     command.stdout(file).stderr(errors).process_group(0);
     let mut child =
-        command.spawn().map_err(|error| CliError::Start(format!("cannot start the daemon: {}", plain(&error))))?;
+        command.spawn().map_err(|error| ClientError::Start(format!("cannot start the daemon: {}", plain(&error))))?;
     if let (Some(ticket), Some(mut stdin)) = (ticket, child.stdin.take()) {
-        let text = ticket.to_text().map_err(|error| CliError::Start(error.to_string()))?;
+        let text = ticket.to_text().map_err(|error| ClientError::Start(error.to_string()))?;
         // If the daemon has already ended, `wait_for` finds the reason in its log.
         let _ = stdin.write_all(text.as_bytes());
     }
@@ -280,12 +290,12 @@ fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output
     output.finish(&info, |info| greeting(info, false))
 }
 
-async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeInfo, CliError> {
+async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeInfo, ClientError> {
     let deadline = Instant::now() + DETACH_MAX;
     let mut slow_at = Some(Instant::now() + DETACH_SLOW);
     loop {
         if let Ok(Some(_)) = child.try_wait() {
-            return Err(CliError::Start(reason(&home.daemon_log(), written)));
+            return Err(ClientError::Start(reason(&home.daemon_log(), written)));
         }
         // The response may come from another daemon with the same data directory. The new daemon will then fail.
         if let Ok(info) = Client::new(home.dir()).get::<NodeInfo>("/node").await
@@ -300,7 +310,7 @@ async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeIn
             let log = home.daemon_log();
             let seconds = DETACH_MAX.as_secs();
             let text = format!("the daemon does not respond after {seconds} s; see the log {}", log.display());
-            return Err(CliError::Start(text));
+            return Err(ClientError::Start(text));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -9,7 +9,7 @@ use cli::cluster::temporary::PREFIX;
 use cli::exit::Exit;
 use cli::output::{Printer, say};
 use cli::settings::{Setting, SettingOrigin, Variables};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use daemon::Home;
 use daemon::temporary::TemporaryConfig;
 
@@ -21,10 +21,10 @@ pub(crate) fn start(
     mut args: StartArgs,
     variables: Variables<'_>,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let is_fresh = home.origin == SettingOrigin::Default;
     if args.join.is_none() && (is_fresh || !Home::new(&home.value).cluster().exists()) {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             "a temporary node needs a cluster",
             "add --join FILE with a ticket from fnode invite",
         ));
@@ -33,7 +33,7 @@ pub(crate) fn start(
         let dir = std::env::temp_dir().join(format!("{PREFIX}{:08x}", rand::random::<u32>()));
         let made = std::fs::DirBuilder::new().mode(0o700).create(&dir);
         made.map_err(|error| {
-            CliError::Start(format!("cannot create {}: {}; set TMPDIR", dir.display(), plain(&error)))
+            ClientError::Start(format!("cannot create {}: {}; set TMPDIR", dir.display(), plain(&error)))
         })?;
         home = Setting { value: dir, origin: SettingOrigin::Flag("--temporary") };
         args.temporary.remove_home = true;
@@ -72,11 +72,11 @@ fn remove_home(dir: &Path) {
 }
 
 /// The result of a node that has left.
-pub(super) fn ending(home: &Home, has_handed_over: bool) -> Result<Exit, CliError> {
+pub(super) fn ending(home: &Home, has_handed_over: bool) -> Result<Exit, ClientError> {
     if has_handed_over {
         return Ok(Exit::Done);
     }
-    Err(CliError::Start(format!(
+    Err(ClientError::Start(format!(
         "this node has left before it could hand everything over, and its jobs run again; to send the rest, run: \
              fnode start --temporary --home {}",
         home.dir().display()

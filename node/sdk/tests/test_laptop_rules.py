@@ -12,7 +12,7 @@ from node.sdk.tests import support
 
 from foundations import _client, _home, _system
 from foundations._errors import ConfigurationError, DaemonError, NoDaemonError
-from foundations._laptop import cli, download_files, listing, login, slips, submit, text, transport
+from foundations._laptop import cli, command, download_files, listing, login, submit, text, transport
 
 PIN = "3f" * 32
 
@@ -98,9 +98,9 @@ class Windows(support.Case):
                 same: same for same in (r"C:\Users\Ada\mnist2\a", r"\d+\.py", r"print('a\n')", r"a\tb", "", "\\", r"\n")
             },
         }.items():
-            self.assertEqual(slips.for_linux(["py", given], r"C:\Users\Ada\mnist", entries), ["python", expected])
-        self.assertEqual(slips.for_linux([r".venv\Scripts\python.exe"], "C:\\", {}), ["python"])
-        (warning,) = slips.about_command(["python", r"--data=D:\images", "s3://bucket", "a://b"], {})
+            self.assertEqual(command.for_linux(["py", given], r"C:\Users\Ada\mnist", entries), ["python", expected])
+        self.assertEqual(command.for_linux([r".venv\Scripts\python.exe"], "C:\\", {}), ["python"])
+        (warning,) = command.about_command(["python", r"--data=D:\images", "s3://bucket", "a://b"], {})
         self.assertIn(r"--data=D:\images is a path of this machine", warning)
 
     def test_options_get_the_values_of_this_machine(self):

@@ -30,7 +30,7 @@ use api::options::values;
 use cli::args::{StartArgs, address};
 use cli::output::time::exact;
 use cli::settings::{Setting, Variables};
-use client::error::CliError;
+use client::error::ClientError;
 use local::accounts::{Users, name_of};
 use parsers::{check_name, yes_or_no};
 use sources::SettingSources;
@@ -58,7 +58,11 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Reads all settings. `args` are the options of `fnode start`. They are empty for `fnode config show`.
-    pub(crate) fn read(home: Setting<PathBuf>, args: &StartArgs, variables: Variables<'_>) -> Result<Self, CliError> {
+    pub(crate) fn read(
+        home: Setting<PathBuf>,
+        args: &StartArgs,
+        variables: Variables<'_>,
+    ) -> Result<Self, ClientError> {
         let mut from = SettingSources::new(Home::new(&home.value).config(), args, variables)?;
         from.note("home", home.value.display(), &home.origin);
         let name = from.value("name", check_name, last_name(&home.value).unwrap_or_else(host_name))?;
@@ -136,7 +140,7 @@ impl Settings {
 }
 
 /// The settings that open a node to other people: its services, its page for the lab, and the users of this machine.
-fn sharing(from: &mut SettingSources<'_>, gateway: SocketAddr) -> Result<Sharing, CliError> {
+fn sharing(from: &mut SettingSources<'_>, gateway: SocketAddr) -> Result<Sharing, ClientError> {
     let [gateway_cert, gateway_key, page_cert, page_key, names] =
         ["gateway_cert", "gateway_key", "page_cert", "page_key", "page_names"]
             .map(|key| from.in_file(key).unwrap_or_default());
@@ -153,7 +157,7 @@ fn sharing(from: &mut SettingSources<'_>, gateway: SocketAddr) -> Result<Sharing
         gateway: Some(gateway),
         gateway_tls: tls
             .transpose()
-            .map_err(|why| CliError::usage("gateway_tls in config.toml cannot be used", why))?,
+            .map_err(|why| ClientError::usage("gateway_tls in config.toml cannot be used", why))?,
         lab: from.optional("page", page, |page| page.addr.to_string(), "off")?,
         users: from.shown_as("users", str::parse, Users::default(), users)?,
         socket: from.value("socket", parsers::socket, SHARED_SOCKET.to_owned())?.into(),
@@ -161,7 +165,7 @@ fn sharing(from: &mut SettingSources<'_>, gateway: SocketAddr) -> Result<Sharing
 }
 
 /// The labels of the owner, and those that say what jobs without GPUs leave for each free GPU.
-fn labels(from: &mut SettingSources<'_>) -> Result<std::collections::BTreeMap<String, String>, CliError> {
+fn labels(from: &mut SettingSources<'_>) -> Result<std::collections::BTreeMap<String, String>, ClientError> {
     let zero_or_cpus = |it: &str| if it.trim() == "0" { Ok(0) } else { values::offered_cpus(it) };
     let zero_or_size = |it: &str| if it.trim() == "0" { Ok(proto::ByteSize(0)) } else { values::memory(it) };
     let cpus = from.optional("cpus_per_gpu", zero_or_cpus, |&milli| cpus_text(milli), "automatic")?;
@@ -172,7 +176,7 @@ fn labels(from: &mut SettingSources<'_>) -> Result<std::collections::BTreeMap<St
     Ok(from.list("labels", values::label, Vec::new(), label)?.into_iter().chain(kept).collect())
 }
 
-fn patience(from: &mut SettingSources<'_>) -> Result<OutageWaits, CliError> {
+fn patience(from: &mut SettingSources<'_>) -> Result<OutageWaits, ClientError> {
     let usual = OutageWaits::default();
     Ok(OutageWaits {
         lost_after: from.shown_as("lost_after", values::duration, usual.lost_after, time)?,
@@ -181,7 +185,7 @@ fn patience(from: &mut SettingSources<'_>) -> Result<OutageWaits, CliError> {
 }
 
 /// The settings of a node on a desktop, whose owner comes first.
-fn desktop(from: &mut SettingSources<'_>) -> Result<Option<WhenIdle>, CliError> {
+fn desktop(from: &mut SettingSources<'_>) -> Result<Option<WhenIdle>, ClientError> {
     let idle_after = from.optional("when_idle", values::duration, time, "off")?;
     let move_after = from.shown_as("move_after", values::duration, MOVE_AFTER, time)?;
     let own = vec![name_of(rustix::process::getuid().as_raw())];
@@ -228,7 +232,7 @@ mod tests {
         None
     }
 
-    fn settings(dir: &Path, args: &StartArgs, variables: Variables<'_>) -> Result<Settings, CliError> {
+    fn settings(dir: &Path, args: &StartArgs, variables: Variables<'_>) -> Result<Settings, ClientError> {
         Settings::read(home(Some(dir), variables).unwrap(), args, variables)
     }
 

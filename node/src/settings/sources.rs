@@ -12,7 +12,7 @@ use toml::{Spanned, Value};
 use super::{Variables, parsers};
 use cli::args::StartArgs;
 use cli::output::say;
-use client::error::CliError;
+use client::error::ClientError;
 use client::text_file;
 
 type ParsedSetting<T> = Result<T, String>;
@@ -29,7 +29,7 @@ pub(super) struct SettingSources<'a> {
 }
 
 impl<'a> SettingSources<'a> {
-    pub(super) fn new(path: PathBuf, args: &'a StartArgs, variables: Variables<'a>) -> Result<Self, CliError> {
+    pub(super) fn new(path: PathBuf, args: &'a StartArgs, variables: Variables<'a>) -> Result<Self, ClientError> {
         let text = read_file(&path)?;
         let file: BTreeMap<Spanned<String>, Value> = toml::from_str(&text)
             .map_err(|error| mistake(&path, &text, error.span().map_or(0, |span| span.start), error.message()))?;
@@ -42,13 +42,13 @@ impl<'a> SettingSources<'a> {
         let labels = file.get("labels").and_then(Value::as_table);
         if let Some((key, _)) = labels.into_iter().flatten().find(|(_, value)| !value.is_str()) {
             let what = format!("labels.{} in {} is no text", key.escape_debug(), path.display());
-            return Err(CliError::usage(what, "put its value in quotes, or move the line above [labels]"));
+            return Err(ClientError::usage(what, "put its value in quotes, or move the line above [labels]"));
         }
         Ok(Self { args, variables, path, text, file, known: Vec::new(), shown: Vec::new() })
     }
 
     /// All settings that were read. Fails if the file has another one.
-    pub(super) fn finish(self) -> Result<Vec<SettingInfo>, CliError> {
+    pub(super) fn finish(self) -> Result<Vec<SettingInfo>, ClientError> {
         let Some(key) = self.file.keys().next() else { return Ok(self.shown) };
         let message = format!("unknown field `{}`, expected one of `{}`", key.get_ref(), self.known.join("`, `"));
         Err(mistake(&self.path, &self.text, key.span().start, &message))
@@ -74,7 +74,7 @@ impl<'a> SettingSources<'a> {
         key: &'static str,
         parse: impl Fn(&str) -> ParsedSetting<T>,
         default: T,
-    ) -> Result<T, CliError> {
+    ) -> Result<T, ClientError> {
         self.shown_as(key, parse, default, T::to_string)
     }
 
@@ -84,7 +84,7 @@ impl<'a> SettingSources<'a> {
         parse: impl Fn(&str) -> ParsedSetting<T>,
         default: T,
         show: impl Fn(&T) -> String,
-    ) -> Result<T, CliError> {
+    ) -> Result<T, ClientError> {
         self.pick(key, &|texts| parse(&texts.join(",")), default, &show)
     }
 
@@ -95,7 +95,7 @@ impl<'a> SettingSources<'a> {
         parse: impl Fn(&str) -> ParsedSetting<T>,
         show: impl Fn(&T) -> String,
         absent: &str,
-    ) -> Result<Option<T>, CliError> {
+    ) -> Result<Option<T>, ClientError> {
         self.shown_as(key, |text| parse(text).map(Some), None, |value| value.as_ref().map_or(absent.into(), &show))
     }
 
@@ -105,13 +105,13 @@ impl<'a> SettingSources<'a> {
         parse: impl Fn(&str) -> ParsedSetting<T>,
         default: Vec<T>,
         show: impl Fn(&T) -> String,
-    ) -> Result<Vec<T>, CliError> {
+    ) -> Result<Vec<T>, ClientError> {
         let parse = |texts: &[String]| texts.iter().filter(|text| !text.is_empty()).map(|text| parse(text)).collect();
         self.pick(key, &parse, default, &|all| all.iter().map(&show).collect::<Vec<_>>().join(","))
     }
 
     /// One of several words. The first is the default.
-    pub(super) fn choice<T: Copy>(&mut self, key: &'static str, choices: &[(&str, T)]) -> Result<T, CliError> {
+    pub(super) fn choice<T: Copy>(&mut self, key: &'static str, choices: &[(&str, T)]) -> Result<T, ClientError> {
         let names: Vec<&str> = choices.iter().map(|choice| choice.0).collect();
         let hint = format!("write {} or {}", names[..names.len() - 1].join(", "), names[names.len() - 1]);
         let parse = |text: &str| names.iter().position(|name| *name == text).ok_or(hint.clone());
@@ -119,9 +119,10 @@ impl<'a> SettingSources<'a> {
     }
 
     /// The table `env`, which exists only in the file. Its values are not shown, because they may be private.
-    pub(super) fn job_variables(&mut self) -> Result<BTreeMap<String, String>, CliError> {
+    pub(super) fn job_variables(&mut self) -> Result<BTreeMap<String, String>, ClientError> {
         let (table, path) = (self.file.remove("env"), self.path.display().to_string());
-        let refuse = |key: &str, why| CliError::usage(format!("{} in {path} cannot be used", key.escape_debug()), why);
+        let refuse =
+            |key: &str, why| ClientError::usage(format!("{} in {path} cannot be used", key.escape_debug()), why);
         let table = table
             .as_ref()
             .map(|it| it.as_table().ok_or_else(|| refuse("env", "write a table".to_owned())))
@@ -146,7 +147,7 @@ impl<'a> SettingSources<'a> {
         parse: &dyn Fn(&[String]) -> ParsedSetting<T>,
         default: T,
         show: &dyn Fn(&T) -> String,
-    ) -> Result<T, CliError> {
+    ) -> Result<T, ClientError> {
         let (variable, path) = (format!("FNODE_{}", key.to_uppercase()), self.path.display().to_string());
         let text = (self.variables)(&variable).filter(|text| !text.is_empty());
         let line = self.file.get_key_value(key).map(|(key, _)| self.text[..key.span().start].split('\n').count());
@@ -167,7 +168,7 @@ impl<'a> SettingSources<'a> {
                 Err(why) => {
                     let place =
                         line.filter(|_| origin == path).map(|line| format!(" (line {line})")).unwrap_or_default();
-                    return Err(CliError::usage(format!("{whose} cannot be used"), why + &place));
+                    return Err(ClientError::usage(format!("{whose} cannot be used"), why + &place));
                 }
             }
         }
@@ -197,7 +198,7 @@ fn texts(value: &Value) -> Vec<String> {
     }
 }
 
-fn read_file(path: &Path) -> Result<String, CliError> {
+fn read_file(path: &Path) -> Result<String, ClientError> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) => {
@@ -205,19 +206,19 @@ fn read_file(path: &Path) -> Result<String, CliError> {
         }
         Err(source) => {
             let remedy = "change its permissions, or start with another --home";
-            return Err(CliError::File { verb: "read", path: path.to_owned(), source, remedy });
+            return Err(ClientError::File { verb: "read", path: path.to_owned(), source, remedy });
         }
     };
     text_file::decode(path, &bytes)
 }
 
 /// An error about the line of the file that has the byte `at`.
-fn mistake(path: &Path, text: &str, at: usize, message: &str) -> CliError {
+fn mistake(path: &Path, text: &str, at: usize, message: &str) -> ClientError {
     let line = text[..at].matches('\n').count() + 1;
     let source = text.lines().nth(line - 1).and_then(|source| source.split('#').next()).unwrap_or_default();
     if let Some(cause) = source.chars().find_map(proto::text::look_alike) {
-        return CliError::Wrong(format!("{} line {line}: {cause}", path.display()));
+        return ClientError::Wrong(format!("{} line {line}: {cause}", path.display()));
     }
     let what = format!("{} line {line}: {}", path.display(), message.replace('\n', " "));
-    CliError::usage(what, "correct the file; see the settings in docs/reference/settings.md")
+    ClientError::usage(what, "correct the file; see the settings in docs/reference/settings.md")
 }

@@ -11,7 +11,7 @@ use cli::args::StartArgs;
 use cli::data_directory::claim;
 use cli::output::say;
 use cli::settings::{Setting, SettingOrigin, Variables, home};
-use client::error::CliError;
+use client::error::ClientError;
 
 impl Settings {
     /// Reads the settings for a start, and makes this machine the owner of the data directory.
@@ -19,7 +19,7 @@ impl Settings {
         dir: Setting<PathBuf>,
         args: &StartArgs,
         variables: Variables<'_>,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, ClientError> {
         let settings = Self::read(dir, args, variables)?;
         let Setting { value: dir, origin } = &settings.home;
         let (is_default, is_new) = (*origin == SettingOrigin::Default, !dir.exists());
@@ -27,7 +27,7 @@ impl Settings {
             // Another machine may have taken the directory in the same moment.
             return match home(None, variables) {
                 Ok(next) if is_default && next.value != *dir => Self::for_start(next, args, variables),
-                _ => Err(CliError::Start(error.to_string())),
+                _ => Err(ClientError::Start(error.to_string())),
             };
         }
         if is_default && is_new && !dir.ends_with(FIRST_DIRECTORY) {

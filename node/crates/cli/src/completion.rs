@@ -13,7 +13,7 @@ use crate::exit::Exit;
 use crate::output::screen::short_ids;
 use crate::output::write_out;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// A key must not block the shell for longer.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ complete -c fnode -n '__fnode_names >/dev/null' -f -a '(__fnode_names)'
 complete -c fnode -n '__fnode_names >/dev/null' -l node -x -a '(__fnode_names)'
 "#;
 
-pub(crate) fn print_script(shell: Shell) -> Result<Exit, CliError> {
+pub(crate) fn print_script(shell: Shell) -> Result<Exit, ClientError> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut crate::args::help::whole(), "fnode", &mut script);
     let script = String::from_utf8_lossy(&script);
@@ -59,14 +59,14 @@ pub(crate) fn given_home(words: &[String]) -> Option<PathBuf> {
 }
 
 /// Prints the names that begin with the last of the `words`. It fails without any, and the script goes on by itself.
-pub(crate) async fn print_names(mut client: Client, words: &[String]) -> Result<Exit, CliError> {
+pub(crate) async fn print_names(mut client: Client, words: &[String]) -> Result<Exit, ClientError> {
     let Some((start, before)) = words.split_last().filter(|(last, _)| !last.starts_with('-')) else {
         return Ok(Exit::Failed);
     };
     let root = crate::args::help::whole();
     let kind = next_argument(&root, before).and_then(Arg::get_value_names).and_then(<[_]>::first);
     let names = async {
-        Ok::<Vec<String>, CliError>(match kind.map(clap::builder::Str::as_str) {
+        Ok::<Vec<String>, ClientError>(match kind.map(clap::builder::Str::as_str) {
             Some("NODE") => client.get::<Nodes>("/nodes").await?.nodes.into_iter().map(|node| node.name).collect(),
             Some("JOB" | "JOB|LINK") => {
                 let jobs = client.get::<JobPage>(&format!("/jobs?limit={NEWEST_JOBS}")).await?.jobs;

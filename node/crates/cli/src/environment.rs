@@ -11,14 +11,14 @@ use super::exit::Exit;
 use super::output::{Printer, fields, table};
 use crate::output::question::confirmed;
 use crate::output::time::{ago, now_unix_ms};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::{Client, segment};
 
 /// Number of names in a row of the list.
 const NODES_SHOWN: usize = 4;
 
-pub(crate) async fn env(mut client: Client, command: EnvCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn env(mut client: Client, command: EnvCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         EnvCommand::List => output.print(&client.get("/environments").await?, list)?,
         EnvCommand::Show { id } => {
@@ -29,14 +29,14 @@ pub(crate) async fn env(mut client: Client, command: EnvCommand, output: Printer
     Ok(Exit::Done)
 }
 
-async fn gc(client: &mut Client, args: &EnvGcArgs) -> Result<EnvironmentsRemoved, CliError> {
+async fn gc(client: &mut Client, args: &EnvGcArgs) -> Result<EnvironmentsRemoved, ClientError> {
     let request = |dry_run| EnvironmentGcRequest { older_than_s: args.older_than.map(|age| age.as_secs()), dry_run };
     if !args.dry_run && !args.yes {
         let would: EnvironmentsRemoved = client.post("/environments/gc", &request(true)).await?;
         let last = would.environments.iter().filter(|one| !one.is_portable).count();
         let warning = format!("{} could not be copied back from another node", counted(last, "environment"));
         if last > 0 && !confirmed(&format!("{warning}. Remove all the same?"))? {
-            return Err(CliError::usage(
+            return Err(ClientError::usage(
                 format!("nothing was removed: {warning}"),
                 "use --yes if an index can be reached",
             ));

@@ -8,16 +8,16 @@ use super::exit::Exit;
 use super::guess;
 use api::error::ErrorCode;
 use api::text::{QUOTED_MAX, START_KEPT, brief, shortened};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::clean;
 
 /// The message for standard error, without the name of the program, and the exit code. `None` if nothing is printed.
-pub fn explain(error: &CliError) -> (Option<String>, Exit) {
+pub fn explain(error: &ClientError) -> (Option<String>, Exit) {
     let exit = match error {
         // `fnode jobs | head` must not fail.
-        CliError::OutputClosed => return (None, Exit::Done),
-        CliError::Usage { .. } | CliError::Wrong(_) => Exit::Usage,
-        CliError::Refused(body) if body.code == ErrorCode::BadInput => Exit::Usage,
+        ClientError::OutputClosed => return (None, Exit::Done),
+        ClientError::Usage { .. } | ClientError::Wrong(_) => Exit::Usage,
+        ClientError::Refused(body) if body.code == ErrorCode::BadInput => Exit::Usage,
         _ => Exit::Failed,
     };
     (Some(message(error)), exit)
@@ -123,15 +123,15 @@ mod tests {
     #[test]
     fn an_error_of_the_daemon_is_one_line_with_its_hint() {
         let body = ErrorBody::new(ErrorCode::NotFound, "no job begins with 99", "see fnode jobs --all");
-        let (line, exit) = explain(&CliError::Refused(body));
+        let (line, exit) = explain(&ClientError::Refused(body));
         assert_eq!(line.as_deref(), Some("no job begins with 99; see fnode jobs --all"));
         assert_eq!(exit, Exit::Failed);
-        let (_, exit) = explain(&CliError::Refused(ErrorBody::bad_input("x", "y")));
+        let (_, exit) = explain(&ClientError::Refused(ErrorBody::bad_input("x", "y")));
         assert_eq!(exit, Exit::Usage);
     }
 
     #[test]
     fn a_closed_pipe_is_not_an_error() {
-        assert_eq!(explain(&CliError::OutputClosed), (None, Exit::Done));
+        assert_eq!(explain(&ClientError::OutputClosed), (None, Exit::Done));
     }
 }

@@ -11,13 +11,13 @@ use super::args::ImageCommand;
 use super::exit::Exit;
 use super::output::{Printer, fields, print_done, table};
 use crate::output::time::{ago, now_unix_ms};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::report::counted;
 use client::submit::bundle;
 use client::submit::image::add;
 use client::{Client, segment};
 
-pub(super) async fn image(mut client: Client, command: ImageCommand, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn image(mut client: Client, command: ImageCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         ImageCommand::List => output.finish(&client.get("/images").await?, list),
         ImageCommand::Add { name, file, project } => {
@@ -37,14 +37,14 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
 }
 
 /// Sends a file as a blob, and returns its id.
-async fn send(client: &mut Client, path: &Path, is_quiet: bool) -> Result<String, CliError> {
+async fn send(client: &mut Client, path: &Path, is_quiet: bool) -> Result<String, ClientError> {
     let hash = || {
         let mut hasher = blake3::Hasher::new();
         hasher.update_reader(std::fs::File::open(path)?)?;
         Ok((ContentId(*hasher.finalize().as_bytes()).to_string(), hasher.count()))
     };
     let unreadable = |error: std::io::Error| {
-        CliError::usage(format!("cannot read {}: {}", path.display(), plain(&error)), "give a file from docker save")
+        ClientError::usage(format!("cannot read {}: {}", path.display(), plain(&error)), "give a file from docker save")
     };
     let (id, size) = hash().map_err(unreadable)?;
     let bar = client::report::bar("sending", is_quiet);

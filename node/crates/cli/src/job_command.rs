@@ -9,9 +9,9 @@ use crate::jobs::{compare, get, graph, job_files, origin, record, rerun, waiting
 use crate::output::Printer;
 use crate::{jobs, levers};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
-pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         JobCommand::List(args) => jobs::list(client, args, output).await,
         JobCommand::Show(args) => jobs::show(client, &args, output).await,

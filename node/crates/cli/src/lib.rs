@@ -54,7 +54,7 @@ pub use program::{NextSettings, NodeProgram};
 
 use args::{Cli, Command, ConfigCommand, NodeCommand, SdkCommand};
 use client::connection::{SharedSocket, When};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::{Client, project};
 use error::{explain, explain_usage};
 use exit::Exit;
@@ -115,7 +115,7 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> Exit {
     exit
 }
 
-fn run(cli: Cli, node: &dyn NodeProgram) -> Result<Exit, CliError> {
+fn run(cli: Cli, node: &dyn NodeProgram) -> Result<Exit, ClientError> {
     let output = Printer::new(cli.common.json);
     let variables = |name: &str| std::env::var(name).ok();
     match &cli.command {
@@ -169,7 +169,7 @@ pub fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
 }
 
 /// Executes the commands that need the daemon.
-async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
+async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, ClientError> {
     // A mistake in the directory must not keep anybody from looking at the machine.
     if !matches!(command, Command::Status(_) | Command::Version | Command::Pause | Command::Resume | Command::Limit(_))
     {
@@ -208,7 +208,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Whoami => cluster::people::whoami(client, output).await,
         Command::Login(_) => {
             let what = "this program uses the node of its own machine, and needs no login";
-            Err(CliError::usage(what, "join the lab with fnode start, or install the wheel fnode-client instead"))
+            Err(ClientError::usage(what, "join the lab with fnode start, or install the wheel fnode-client instead"))
         }
         Command::User(command) => cluster::people::user(client, command, output).await,
         Command::Policy(command) => levers::policy(client, command, output).await,
@@ -243,9 +243,9 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
 
 /// A runtime with a single thread. It is enough for a client and starts quickly, so that a submission takes only a
 /// few milliseconds.
-pub fn small_runtime() -> Result<tokio::runtime::Runtime, CliError> {
+pub fn small_runtime() -> Result<tokio::runtime::Runtime, ClientError> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| CliError::Start(format!("cannot start: {}", plain(&error))))
+        .map_err(|error| ClientError::Start(format!("cannot start: {}", plain(&error))))
 }

@@ -13,11 +13,11 @@ use super::exit::Exit;
 use super::output::{Printer, say};
 use crate::output::screen::short_ids;
 use crate::output::time::date;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::{Client, query, segment};
 
-pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, ClientError> {
     if args.end.is_some() || args.end_all {
         let whose = query(&[("user", args.end.clone().unwrap_or_default()), ("all", args.end_all.to_string())]);
         let path = format!("/page/sessions{whose}");
@@ -47,7 +47,7 @@ pub(crate) async fn open_screen(
     args: &PageArgs,
     screen: &str,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let user = args.invite.clone().unwrap_or_else(client::named_user);
     let request = LinkRequest { user, invite: args.invite.as_ref().map(|_| args.may), token: args.token };
     let mut link: PageLink = client.post("/page/links", &request).await?;

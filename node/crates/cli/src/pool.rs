@@ -12,12 +12,12 @@ use super::args::{PoolAddArgs, PoolCommand};
 use super::exit::Exit;
 use super::output::time::{ago, exact, now_unix_ms};
 use super::output::{Printer, fields, print_done, say, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
 const POD_MAX: u64 = 24 << 10;
 
-pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Printer) -> Result<Exit, ClientError> {
     let path = |name: &str, rest: &str| format!("/pools/{}{rest}", segment(name));
     let pool: PoolInfo = match command {
         PoolCommand::Add(args) => {
@@ -44,13 +44,14 @@ pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Print
     output.finish(&pool, details)
 }
 
-fn read_pod(path: &Path) -> Result<serde_json::Value, CliError> {
+fn read_pod(path: &Path) -> Result<serde_json::Value, ClientError> {
     let remedy = "give --pod a YAML file with a part of a Pod";
     let text = client::text_file::read(path, POD_MAX, remedy)?;
-    yaml::parse_to_json(text.as_bytes(), &path.display().to_string()).map_err(|error| CliError::usage(error.0, remedy))
+    yaml::parse_to_json(text.as_bytes(), &path.display().to_string())
+        .map_err(|error| ClientError::usage(error.0, remedy))
 }
 
-fn request(args: PoolAddArgs) -> Result<AddPoolRequest, CliError> {
+fn request(args: PoolAddArgs) -> Result<AddPoolRequest, ClientError> {
     let program =
         args.program.map(|path| if args.kubernetes { path } else { std::path::absolute(&path).unwrap_or(path) });
     let engine = match (args.image, args.start, args.list.zip(args.stop)) {

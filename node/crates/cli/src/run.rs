@@ -23,12 +23,12 @@ use crate::submit;
 use crate::submit::sbatch;
 use client::Client;
 use client::directory::top::folder_below;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::fetch::merge::Merge;
 use client::fetch::{Got, bring_back};
 use client::report::clean;
-use client::submit::active_environment::explain_missing;
 use client::submit::input::StandardInput;
+use client::submit::missing_module::explain_missing;
 use client::submit::prepare::WorkKind;
 
 /// The codes of a program that SIGPIPE or SIGTERM has ended.
@@ -62,7 +62,7 @@ pub(crate) fn add_separator(args: &mut Vec<OsString>) {
     args.extend(words);
 }
 
-pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> Result<Exit, ClientError> {
     let session = (args.interactive || args.tty).then_some(args.tty);
     let mut args = args.job;
     // A run also starts where its user stands if the directory is named.
@@ -96,7 +96,7 @@ pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> R
         StandardInput::read()?
     };
     input.attach(&mut client, &mut request, sent.as_ref(), is_json).await?;
-    let handle = |kind| signal(kind).map_err(|error| CliError::Start(plain(&error)));
+    let handle = |kind| signal(kind).map_err(|error| ClientError::Start(plain(&error)));
     let interrupts = handle(SignalKind::interrupt())?;
     let mut terminations = handle(SignalKind::terminate())?;
     let answer = client::submit::post(&mut client, "/jobs", &request, &request.id).await?;
@@ -125,7 +125,7 @@ impl SubmittedRun<'_> {
         mut client: Client,
         sent: Option<Manifest>,
         mut interrupts: Signal,
-    ) -> Result<Exit, CliError> {
+    ) -> Result<Exit, ClientError> {
         let mut is_stopped = false;
         let other = client.another();
         let ended = if let Some(wants_terminal) = self.session {
@@ -169,7 +169,7 @@ impl SubmittedRun<'_> {
         Ok(if is_stopped { Exit::Interrupted } else { follow::exit_of(&job, true) })
     }
 
-    async fn follow(&self, client: &mut Client) -> Result<JobDetails, CliError> {
+    async fn follow(&self, client: &mut Client) -> Result<JobDetails, ClientError> {
         if self.uses_cache {
             submit::cache::announce(client, self.id).await;
         }
@@ -187,7 +187,7 @@ impl SubmittedRun<'_> {
         client: &mut Client,
         job: JobDetails,
         sent: Option<Manifest>,
-    ) -> Result<(JobDetails, Option<Got>), CliError> {
+    ) -> Result<(JobDetails, Option<Got>), ClientError> {
         if sent.is_none() {
             return Ok((job, None));
         }
@@ -198,7 +198,7 @@ impl SubmittedRun<'_> {
     }
 
     /// Ends the command without the files. There is no error after Ctrl-C.
-    fn leave(&self, error: Option<CliError>) -> Exit {
+    fn leave(&self, error: Option<ClientError>) -> Exit {
         error.iter().for_each(|error| say(&format!("fnode: {}", message(error))));
         let fate = if self.session.is_some() {
             "the job ends with this command"
@@ -208,12 +208,12 @@ impl SubmittedRun<'_> {
         say(&format!("fnode: {fate}; after its end, {}", self.later));
         match error {
             None => Exit::Interrupted,
-            Some(CliError::OutputClosed) => Exit::Job(CLOSED_PIPE),
+            Some(ClientError::OutputClosed) => Exit::Job(CLOSED_PIPE),
             Some(_) => Exit::Failed,
         }
     }
 
-    async fn end_at_termination(&self, mut client: Client) -> Result<Exit, CliError> {
+    async fn end_at_termination(&self, mut client: Client) -> Result<Exit, ClientError> {
         let id = self.id;
         if self.session.is_some() {
             say(&format!("fnode: job {id} is stopped, because it has lost its input; {}", self.later));

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::args::SdkInstallArgs;
 use super::exit::Exit;
 use super::output::{Printer, say};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use local::{EmbeddedFiles, sdk};
 
 /// Prints the directories for packages and commands of an interpreter: those of its virtual environment, or those of
@@ -33,16 +33,17 @@ struct InstalledSdk {
 }
 
 /// Writes the package and the commands. This works without a daemon and without a network.
-pub(crate) fn install(package: &EmbeddedFiles, args: &SdkInstallArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) fn install(package: &EmbeddedFiles, args: &SdkInstallArgs, output: Printer) -> Result<Exit, ClientError> {
     let (directory, bin) = match &args.dir {
         Some(dir) => (dir.clone(), dir.join("bin")),
         None => places(args)?,
     };
     let remedy = "give this user write access, or choose another directory with --dir DIR";
-    let unwritable = |path: &Path, source| CliError::File { verb: "write", path: path.to_owned(), source, remedy };
+    let unwritable = |path: &Path, source| ClientError::File { verb: "write", path: path.to_owned(), source, remedy };
     let written = sdk::write_to(package, &directory).map_err(|source| unwritable(&directory, source))?;
     let program = std::env::current_exe();
-    let program = program.map_err(|error| CliError::Start(format!("cannot find this program: {}", plain(&error))))?;
+    let program =
+        program.map_err(|error| ClientError::Start(format!("cannot find this program: {}", plain(&error))))?;
     let mut commands = Vec::new();
     for name in COMMANDS {
         let link = bin.join(name);
@@ -87,12 +88,12 @@ fn place_link(program: &Path, link: &Path) -> io::Result<bool> {
 }
 
 /// The directories for packages and commands of the interpreter.
-fn places(args: &SdkInstallArgs) -> Result<(PathBuf, PathBuf), CliError> {
+fn places(args: &SdkInstallArgs) -> Result<(PathBuf, PathBuf), ClientError> {
     let program = args.python.display();
     let mut command = Command::new(&args.python);
     command.arg("-c").arg(PLACES).env("FOUNDATIONS_COMMAND_LINE", "True").stdin(Stdio::null());
     let refuse = |what: String| {
-        CliError::usage(what, "choose another interpreter with --python PROGRAM, or a directory with --dir DIR")
+        ClientError::usage(what, "choose another interpreter with --python PROGRAM, or a directory with --dir DIR")
     };
     let ran = command.output().map_err(|error| refuse(format!("cannot run {program}: {}", plain(&error))))?;
     let text = String::from_utf8_lossy(&ran.stdout).trim().to_owned();

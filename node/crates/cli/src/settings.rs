@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 pub use client::connection::Variables;
 
 use crate::data_directory::default_in;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Path of the socket of a node that serves several users of this machine. The daemon opens this socket, and commands
 /// connect to it first.
@@ -39,20 +39,20 @@ impl fmt::Display for SettingOrigin {
 }
 
 /// The data directory: the value of `--home`, or else `FNODE_HOME`, or else this machine's in the home of the user.
-pub fn home(flag: Option<&Path>, variables: Variables<'_>) -> Result<Setting<PathBuf>, CliError> {
+pub fn home(flag: Option<&Path>, variables: Variables<'_>) -> Result<Setting<PathBuf>, ClientError> {
     let (value, origin) = match (flag, variables("FNODE_HOME"), variables("HOME")) {
         (Some(dir), _, _) => (dir.to_owned(), SettingOrigin::Flag("--home")),
         (None, Some(dir), _) if !dir.is_empty() => (PathBuf::from(dir), SettingOrigin::Variable("FNODE_HOME")),
         (None, _, Some(home)) if !home.is_empty() => (default_in(Path::new(&home)), SettingOrigin::Default),
         _ => {
-            return Err(CliError::usage(
+            return Err(ClientError::usage(
                 "there is no data directory, because HOME is not set",
                 "choose a directory with --home DIR",
             ));
         }
     };
     if value.as_os_str().is_empty() {
-        return Err(CliError::usage("--home is empty", "write the path of a directory"));
+        return Err(ClientError::usage("--home is empty", "write the path of a directory"));
     }
     let value = std::path::absolute(&value).unwrap_or(value);
     Ok(Setting { value, origin })

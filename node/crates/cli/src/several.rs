@@ -1,6 +1,6 @@
 //! Runs a command for each of several names.
 
-use client::error::CliError;
+use client::error::ClientError;
 
 use crate::exit::Exit;
 use crate::output::{Printer, say};
@@ -9,12 +9,12 @@ use crate::output::{Printer, say};
 pub(crate) async fn each(
     names: &[String],
     output: Printer,
-    mut act: impl AsyncFnMut(&str, Printer) -> Result<Exit, CliError>,
-) -> Result<Exit, CliError> {
+    mut act: impl AsyncFnMut(&str, Printer) -> Result<Exit, ClientError>,
+) -> Result<Exit, ClientError> {
     let mut first = Exit::Done;
     for name in names {
         let exit = match act(name, output.in_lines(names.len() > 1)).await {
-            Err(error @ CliError::Refused(_)) if names.len() > 1 => {
+            Err(error @ ClientError::Refused(_)) if names.len() > 1 => {
                 say(&format!("fnode: {}", crate::error::message(&error)));
                 Exit::Failed
             }

@@ -8,10 +8,10 @@ use hyper::Method;
 use super::args::WebhookCommand;
 use super::exit::Exit;
 use super::output::{Printer, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
-pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output: Printer) -> Result<Exit, ClientError> {
     let path = |name: &str| format!("/webhooks/{}", segment(name));
     let done: Done = match command {
         WebhookCommand::List => {

@@ -15,7 +15,7 @@ use super::exit::Exit;
 use super::output::{Printer, say, screen};
 use crate::follow;
 use crate::several::each;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::{find_work, own_user};
 use client::project;
 use client::{Client, segment};
@@ -23,18 +23,18 @@ use client::{Client, segment};
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs `fnode KIND WORDS… ID`.
-async fn run(client: &Client, work: &WorkInfo, words: &[&str], output: Printer) -> Result<Exit, CliError> {
+async fn run(client: &Client, work: &WorkInfo, words: &[&str], output: Printer) -> Result<Exit, ClientError> {
     let words = [&["fnode", work.kind.as_str()], words, &["--", &work.id]].concat();
-    let cli = Cli::try_parse_from(words).map_err(|error| CliError::Wrong(error.to_string()))?;
+    let cli = Cli::try_parse_from(words).map_err(|error| ClientError::Wrong(error.to_string()))?;
     Box::pin(super::ask(cli.command, client.another(), output)).await
 }
 
-pub(super) async fn show(mut client: Client, name: &str, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn show(mut client: Client, name: &str, output: Printer) -> Result<Exit, ClientError> {
     let work = find_work(&mut client, name, "").await?;
     run(&client, &work, &["show"], output).await
 }
 
-pub(super) async fn stop(mut client: Client, names: &[String], output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn stop(mut client: Client, names: &[String], output: Printer) -> Result<Exit, ClientError> {
     each(names, output, async |name, output| {
         let mut work = find_work(&mut client, name, "").await?;
         if work.kind == WorkKind::Schedule {
@@ -46,7 +46,7 @@ pub(super) async fn stop(mut client: Client, names: &[String], output: Printer) 
     .await
 }
 
-pub(super) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, ClientError> {
     if args.any {
         return super::jobs::waiting::wait(client, args, output).await;
     }
@@ -72,7 +72,7 @@ pub(super) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -
     .await
 }
 
-async fn until_ready(client: &mut Client, work: &WorkInfo, output: Printer) -> Result<Exit, CliError> {
+async fn until_ready(client: &mut Client, work: &WorkInfo, output: Printer) -> Result<Exit, ClientError> {
     loop {
         let details: Value = client.get(&format!("/{}s/{}", work.kind.as_str(), segment(&work.id))).await?;
         match details.get("service").unwrap_or(&details)["state"].as_str() {
@@ -83,7 +83,7 @@ async fn until_ready(client: &mut Client, work: &WorkInfo, output: Printer) -> R
     }
 }
 
-pub(super) async fn logs(mut client: Client, args: LogsArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn logs(mut client: Client, args: LogsArgs, output: Printer) -> Result<Exit, ClientError> {
     let WorkInfo { kind, id, mut jobs, .. } = find_work(&mut client, &args.job, "run=true").await?;
     if kind == WorkKind::Service {
         return super::service::logs(client, args, None, output).await;
@@ -109,7 +109,7 @@ pub(super) async fn logs(mut client: Client, args: LogsArgs, output: Printer) ->
 
 impl ListFilter {
     /// Adds the user and the project that `--mine` or `fnode.toml` mean.
-    pub(crate) async fn completed(&self, client: &mut Client) -> Result<Self, CliError> {
+    pub(crate) async fn completed(&self, client: &mut Client) -> Result<Self, ClientError> {
         let mut filter = self.clone();
         if self.mine {
             filter.user = Some(own_user(client).await?);
@@ -127,7 +127,7 @@ impl ListFilter {
     }
 
     /// The query of a list. It fails for an unknown `--project`, because an empty list would hide a typing error.
-    pub(super) async fn query(&self, client: &mut Client, more: &[(&str, String)]) -> Result<String, CliError> {
+    pub(super) async fn query(&self, client: &mut Client, more: &[(&str, String)]) -> Result<String, ClientError> {
         if let Some(project) = self.project.as_ref().filter(|project| !project.is_empty()) {
             client.get::<Value>(&format!("/jobs?limit=1&project={}", segment(project))).await?;
         }

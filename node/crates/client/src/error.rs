@@ -8,7 +8,7 @@ use blobs::PackError;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum CliError {
+pub enum ClientError {
     /// Invalid arguments.
     #[error("{what}; {remedy}")]
     Usage { what: String, remedy: String },
@@ -56,7 +56,7 @@ pub enum CliError {
     Output(io::Error),
 }
 
-impl CliError {
+impl ClientError {
     /// An error for invalid arguments.
     pub fn usage(what: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Usage { what: what.into(), remedy: remedy.into() }

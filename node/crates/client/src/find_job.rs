@@ -10,7 +10,7 @@ use api::people::Identity;
 use proto::destination::ProjectSource;
 
 use crate::directory::directories;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::project;
 use crate::report;
 use crate::{Client, query, segment};
@@ -21,7 +21,7 @@ pub const NEWEST: &str = "\0";
 const TRIED_MAX: usize = 8;
 
 /// An unknown name is taken for a job. The next request then explains it, and works with a daemon that lacks the route.
-pub async fn find_work(client: &mut Client, given: &str, query: &str) -> Result<WorkInfo, CliError> {
+pub async fn find_work(client: &mut Client, given: &str, query: &str) -> Result<WorkInfo, ClientError> {
     let given = &if given == NEWEST { newest(client).await? } else { given.to_owned() };
     match client.get(&format!("/names/{}?{query}", segment(given))).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => {
@@ -31,7 +31,7 @@ pub async fn find_work(client: &mut Client, given: &str, query: &str) -> Result<
     }
 }
 
-pub async fn find_job(client: &mut Client, given: &str) -> Result<String, CliError> {
+pub async fn find_job(client: &mut Client, given: &str) -> Result<String, ClientError> {
     if given.parse::<proto::JobId>().is_ok() {
         return Ok(given.to_owned());
     }
@@ -39,7 +39,7 @@ pub async fn find_job(client: &mut Client, given: &str) -> Result<String, CliErr
 }
 
 /// The user whose name the work of this command gets.
-pub async fn own_user(client: &mut Client) -> Result<String, CliError> {
+pub async fn own_user(client: &mut Client) -> Result<String, ClientError> {
     match crate::named_user() {
         named if named.is_empty() => Ok(client.get::<Identity>("/whoami").await?.user.name),
         named => Ok(named),
@@ -47,7 +47,7 @@ pub async fn own_user(client: &mut Client) -> Result<String, CliError> {
 }
 
 /// The caller's newest job in the project of this directory. Outside of git, that may be a directory above it.
-async fn newest(client: &mut Client) -> Result<String, CliError> {
+async fn newest(client: &mut Client) -> Result<String, ClientError> {
     let user = own_user(client).await?;
     let here = std::env::current_dir().unwrap_or_default();
     let of_directory = |dir: &Path| {
@@ -62,7 +62,7 @@ async fn newest(client: &mut Client) -> Result<String, CliError> {
         let query = query(&[("project", project.clone()), ("user", user.clone()), ("limit", "1".to_owned())]);
         let job = match client.get::<JobPage>(&format!("/jobs{query}")).await.map(|mut page| page.jobs.pop()) {
             Ok(Some(job)) => job,
-            Ok(None) | Err(CliError::Refused(_)) => continue,
+            Ok(None) | Err(ClientError::Refused(_)) => continue,
             Err(error) => return Err(error),
         };
         // A directory further up may have a project of its own, so its job must have started here.
@@ -75,7 +75,7 @@ async fn newest(client: &mut Client) -> Result<String, CliError> {
     }
     let Some(job) = newest else {
         let what = format!("you have no job in project {}", projects.first().map_or("", |(project, _)| project));
-        return Err(CliError::usage(what, "name a JOB from fnode jobs"));
+        return Err(ClientError::usage(what, "name a JOB from fnode jobs"));
     };
     if let Some(id) = of_this_checkout(client, &job, &here).await {
         report::note(&format!("job {id} is your newest from this directory"));

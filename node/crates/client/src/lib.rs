@@ -29,3 +29,9 @@ pub fn named_user() -> String {
     let named = |name| std::env::var(name).ok().filter(|user| !user.is_empty());
     named("FNODE_USER").or_else(|| named("FOUNDATIONS_USER")).unwrap_or_default()
 }
+
+/// The umask of this process. Reading it with the system call would change it for other threads.
+pub fn umask() -> u32 {
+    let octal = job_files::processes::status_field(std::process::id(), "Umask:", 0);
+    octal.and_then(|octal| u32::from_str_radix(&octal, 8).ok()).unwrap_or(api::submit::USUAL_UMASK)
+}

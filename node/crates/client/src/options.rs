@@ -6,7 +6,7 @@ use api::options::{JobOption, Options};
 use api::submit::SubmitRequest;
 use proto::ByteSize;
 
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report;
 
 /// Maximum size of parameters, because they are stored in the log.
@@ -24,28 +24,28 @@ pub fn completed(option: &JobOption, text: &str) -> Result<String, String> {
 }
 
 /// Options that the program itself gives, by their names. A flag has the value `true`.
-pub fn of_values<'a>(values: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Options, CliError> {
+pub fn of_values<'a>(values: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Options, ClientError> {
     let words: Vec<String> = values.into_iter().map(|(name, value)| format!("--{name}={value}")).collect();
     of_words(&words)
 }
 
-pub fn of_words(words: &[String]) -> Result<Options, CliError> {
+pub fn of_words(words: &[String]) -> Result<Options, ClientError> {
     let complete = |word: &String| match word
         .split_once('=')
         .and_then(|(flag, text)| Some((text, JobOption::named(flag.strip_prefix("--")?)?)))
     {
         Some((text, option)) => completed(option, text)
             .map(|text| format!("--{}={text}", option.name))
-            .map_err(|why| CliError::Wrong(format!("{word}: {why}"))),
+            .map_err(|why| ClientError::Wrong(format!("{word}: {why}"))),
         None => Ok(word.clone()),
     };
     let words: Vec<String> = words.iter().map(complete).collect::<Result<_, _>>()?;
     Options::parse(&api::options::entrances::SUBMIT, &words)
-        .map_err(|error| CliError::Wrong(CliError::Refused(error).to_string()))
+        .map_err(|error| ClientError::Wrong(ClientError::Refused(error).to_string()))
 }
 
 /// Replaces the name of a file with parameters by its text.
-pub fn with_params(options: &Options) -> Result<Options, CliError> {
+pub fn with_params(options: &Options) -> Result<Options, ClientError> {
     let Some(given) = options.value("params") else { return Ok(options.clone()) };
     Ok(options.clone().without("params").then(&of_values([("params", params(given)?.as_str())])?))
 }
@@ -64,12 +64,13 @@ pub(crate) fn note_replaced(earlier: &SubmitRequest, given: &Options) {
 }
 
 /// The parameters from JSON text, or from a file with JSON or YAML. A laptop sends YAML as text after a line `---`.
-fn params(given: &str) -> Result<String, CliError> {
+fn params(given: &str) -> Result<String, ClientError> {
     // An empty file means that there are no parameters. Readers of the parameters have the same rule.
     let checked = |name: &str, text: String| match serde_json::from_str::<serde_json::Map<String, _>>(&text) {
-        Err(error) if !text.trim().is_empty() => {
-            Err(CliError::Wrong(format!("{name} is not a JSON object: {}", proto::text::explain_json(&text, &error))))
-        }
+        Err(error) if !text.trim().is_empty() => Err(ClientError::Wrong(format!(
+            "{name} is not a JSON object: {}",
+            proto::text::explain_json(&text, &error)
+        ))),
         _ => Ok(text),
     };
     if given.trim_start().starts_with(['{', '[']) {
@@ -80,18 +81,18 @@ fn params(given: &str) -> Result<String, CliError> {
     }
     let path = Path::new(given);
     let remedy = r#"use a file with JSON or YAML, or JSON text such as '{"lr": 0.1}'"#;
-    let refuse = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
+    let refuse = |source| ClientError::File { verb: "read", path: path.to_owned(), source, remedy };
     let size = std::fs::metadata(path).map_err(refuse)?.len();
     if size > PARAMS_MAX {
         let what = format!("{given} has {}, more than {}", ByteSize(size), ByteSize(PARAMS_MAX));
-        return Err(CliError::usage(what, "put it into the directory instead"));
+        return Err(ClientError::usage(what, "put it into the directory instead"));
     }
     let text = crate::text_file::read(path, u64::MAX, remedy)?;
     let is_yaml = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
     if is_yaml { params_of_yaml(given, &text) } else { checked(given, text) }
 }
 
-fn params_of_yaml(name: &str, text: &str) -> Result<String, CliError> {
+fn params_of_yaml(name: &str, text: &str) -> Result<String, ClientError> {
     let plain = |_: &[&str], text: &str| match text.trim_start_matches(['-', '+']).to_lowercase().as_str() {
         ".inf" | ".nan" => yaml::Plain::Refused("the job gets JSON, which lacks this number; write it in quotes"),
         _ => yaml::Plain::Typed,
@@ -99,8 +100,8 @@ fn params_of_yaml(name: &str, text: &str) -> Result<String, CliError> {
     match yaml::parse_with(text, &name, yaml::Rules { plain, ..yaml::Rules::TYPED }) {
         Ok(yaml::Value::Null) => Ok(String::new()),
         Ok(values @ yaml::Value::Map(_)) => Ok(serde_json::Value::from(values).to_string()),
-        Ok(_) => Err(CliError::usage(format!("{name} has no keys with values"), "write for example lr: 0.1")),
-        Err(error) => Err(CliError::Wrong(error.0)),
+        Ok(_) => Err(ClientError::usage(format!("{name} has no keys with values"), "write for example lr: 0.1")),
+        Err(error) => Err(ClientError::Wrong(error.0)),
     }
 }
 

@@ -9,18 +9,18 @@ use proto::destination::ProjectSource;
 
 use crate::default_project;
 use crate::directory::repository::Repository;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::query;
 
 /// What the requests of this command say about the work that it stores, as the end of a query.
 static DESTINATION: OnceLock<String> = OnceLock::new();
 
 /// The project that `dir` means, and the source of that name. The name is empty if no source has one.
-fn find(given: Option<&str>, dir: &Path) -> Result<(String, ProjectSource), CliError> {
+fn find(given: Option<&str>, dir: &Path) -> Result<(String, ProjectSource), ClientError> {
     let of_job = of_job(dir);
     let declared = match of_job {
         Some(_) => None,
-        None => local::project_file::read(dir).map_err(CliError::Wrong)?.project,
+        None => local::project_file::read(dir).map_err(ClientError::Wrong)?.project,
     };
     if let Some(name) = given {
         return Ok((name.to_owned(), ProjectSource::Option));
@@ -31,7 +31,7 @@ fn find(given: Option<&str>, dir: &Path) -> Result<(String, ProjectSource), CliE
     if let Some(name) = declared {
         return Ok((name, ProjectSource::File));
     }
-    if let Some(name) = default_project::read().map_err(|error| CliError::Wrong(error.0))? {
+    if let Some(name) = default_project::read().map_err(|error| ClientError::Wrong(error.0))? {
         return Ok((name, ProjectSource::Setting));
     }
     if let Some(name) = Repository::around(dir).and_then(|repository| usable(repository.name())) {
@@ -41,44 +41,44 @@ fn find(given: Option<&str>, dir: &Path) -> Result<(String, ProjectSource), CliE
 }
 
 /// The project in which the names of a command are meant. Empty if it has none.
-pub fn here() -> Result<String, CliError> {
+pub fn here() -> Result<String, ClientError> {
     Ok(here_with_source()?.0)
 }
 
-pub(crate) fn here_with_source() -> Result<(String, ProjectSource), CliError> {
+pub(crate) fn here_with_source() -> Result<(String, ProjectSource), ClientError> {
     find(None, &without_links(Path::new(".")))
 }
 
 /// Whether `fnode.toml` names the project of the current directory.
-pub fn is_declared() -> Result<bool, CliError> {
-    Ok(local::project_file::read(Path::new(".")).map_err(CliError::Wrong)?.project.is_some())
+pub fn is_declared() -> Result<bool, ClientError> {
+    Ok(local::project_file::read(Path::new(".")).map_err(ClientError::Wrong)?.project.is_some())
 }
 
 /// The project for work with the `files` of a directory, or else for work from the current one, unless one is `given`.
 /// From now on, the requests of this command let the node check that the work may go there.
-pub fn for_work(given: Option<&str>, files: Option<&Path>) -> Result<String, CliError> {
+pub fn for_work(given: Option<&str>, files: Option<&Path>) -> Result<String, ClientError> {
     for_files(given, files, None)
 }
 
 /// Like [`for_work`] without files, for a version. Outside of git, the repository of its `data` counts.
-pub fn for_data(given: Option<&str>, data: &Path) -> Result<String, CliError> {
+pub fn for_data(given: Option<&str>, data: &Path) -> Result<String, ClientError> {
     for_files(given, None, data.canonicalize().ok())
 }
 
-fn for_files(given: Option<&str>, files: Option<&Path>, data: Option<PathBuf>) -> Result<String, CliError> {
+fn for_files(given: Option<&str>, files: Option<&Path>, data: Option<PathBuf>) -> Result<String, ClientError> {
     let dir = files.unwrap_or(Path::new("."));
     let full = without_links(dir);
     let (name, source) = find(given, &full)?;
     if name.is_empty() {
         let what = format!("the name of {} cannot be used for a project", dir.display());
-        return Err(CliError::usage(what, "choose a name with --project NAME"));
+        return Err(ClientError::usage(what, "choose a name with --project NAME"));
     }
     if let Some(data) = data.as_deref().filter(|_| !source.is_chosen())
-        && let Some(declared) = local::project_file::read(data).map_err(CliError::Wrong)?.project
+        && let Some(declared) = local::project_file::read(data).map_err(ClientError::Wrong)?.project
         && declared != name
     {
         let what = format!("{} belongs to the project {declared}, but this directory to {name}", data.display());
-        return Err(CliError::usage(what, "choose one with --project NAME"));
+        return Err(ClientError::usage(what, "choose one with --project NAME"));
     }
     // A command passes the name that it has found on as an option, so only its first question counts.
     DESTINATION.get_or_init(|| {

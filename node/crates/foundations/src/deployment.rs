@@ -11,7 +11,7 @@ use api::options::Options;
 use api::submit::SubmitRequest;
 use cli::hosts::HOST_LABEL;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use yaml::{Map, read_map};
 
 /// The options with which a caller describes the machines for a job.
@@ -49,7 +49,7 @@ pub(crate) async fn option(
             };
             if !is_lenient(&options.words()) {
                 let what = format!("the job must run on this machine, but its node {obstacle}");
-                return Err(CliError::usage(what, "use the configuration scheduler, or name a node").into());
+                return Err(ClientError::usage(what, "use the configuration scheduler, or name a node").into());
             }
             console.warning(&format!("the node of this machine {obstacle}, so the job runs on this cluster"));
             return Ok(None);
@@ -78,7 +78,7 @@ pub(crate) async fn option(
         _ => return Ok(None),
     };
     if !is_lenient(&options.words()) {
-        return Err(CliError::usage(missing, format!("add it with: {command}")).into());
+        return Err(ClientError::usage(missing, format!("add it with: {command}")).into());
     }
     console.warning(&format!("{missing}, so the job runs on this cluster; add it with: {command}"));
     Ok(None)
@@ -102,7 +102,7 @@ pub(crate) fn warn_laptop(config: ChosenConfig<'_>, options: &[String], console:
     {
         let remedy = "choose its place with the option node or pool";
         if !is_lenient(options) {
-            return Err(CliError::usage(format!("a laptop cannot follow {DEPLOYMENT}: {kind}"), remedy).into());
+            return Err(ClientError::usage(format!("a laptop cannot follow {DEPLOYMENT}: {kind}"), remedy).into());
         }
         console.warning(&format!("a laptop ignores {DEPLOYMENT}: {kind}, so the job runs on this cluster; {remedy}"));
     }

@@ -3,7 +3,7 @@
 
 use cli::error;
 use cli::exit::Exit;
-use client::error::CliError;
+use client::error::ClientError;
 use yaml::ConfigError;
 
 /// The message of Foundations if the server does not respond.
@@ -20,20 +20,20 @@ pub(crate) enum AtlasError {
     Config(#[from] ConfigError),
     /// An error that `fnode` also has.
     #[error(transparent)]
-    Cli(#[from] CliError),
+    Cli(#[from] ClientError),
 }
 
 impl AtlasError {
     /// Whether the message goes to standard output, without the name of the program.
     pub(crate) fn is_of_foundations(&self) -> bool {
-        matches!(self, Self::Foundations(_) | Self::Cli(CliError::NoDaemon(_)))
+        matches!(self, Self::Foundations(_) | Self::Cli(ClientError::NoDaemon(_)))
     }
 }
 
 /// The message and the exit code of an error. There is no message if the reader of the output has exited.
 pub(crate) fn explain(error: &AtlasError) -> (Option<String>, Exit) {
     match error {
-        AtlasError::Cli(CliError::NoDaemon(_)) => (Some(NO_SERVER.to_owned()), Exit::Failed),
+        AtlasError::Cli(ClientError::NoDaemon(_)) => (Some(NO_SERVER.to_owned()), Exit::Failed),
         AtlasError::Cli(error) => error::explain(error),
         _ => (Some(error::message(error)), Exit::Failed),
     }

@@ -22,7 +22,7 @@ use cli::exit::Exit;
 use cli::output::say;
 use cli::submit::request;
 use client::directory::top::SentDirectory;
-use client::error::CliError;
+use client::error::ClientError;
 use client::submit::environment;
 
 #[derive(Debug, Default, Deserialize)]
@@ -72,21 +72,21 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
                 (job_of_run(*args)?, common.json, false)
             }
             Ok(Cli { common, command: Command::Submit(args) }) => (*args, common.json, false),
-            Ok(_) => return Err(CliError::Wrong("the arguments are not a valid submission".to_owned()).into()),
+            Ok(_) => return Err(ClientError::Wrong("the arguments are not a valid submission".to_owned()).into()),
             Err(error) => {
                 let (text, exit) = explain_usage(&error, &words);
                 let line = text.trim_end().trim_start_matches("fnode: ").to_owned();
                 return if matches!(exit, Exit::Done) {
                     Ok(json!({"help": text}))
                 } else {
-                    Err(CliError::Wrong(line).into())
+                    Err(ClientError::Wrong(line).into())
                 };
             }
         }
     };
     let given = args.dir.replace(directory.to_owned());
     if input.start.split('/').any(|name| name == "..") || input.start.starts_with('/') {
-        return Err(CliError::Wrong(format!("{} is no folder of the directory", input.start)).into());
+        return Err(ClientError::Wrong(format!("{} is no folder of the directory", input.start)).into());
     }
     args.found = Some(SentDirectory { top: directory.to_owned(), start: input.start });
     // Also without a bundle, `directory` has the name of the default project.
@@ -122,11 +122,11 @@ pub(crate) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     }))
 }
 
-fn job_of_run(args: RunArgs) -> Result<SubmitArgs, CliError> {
+fn job_of_run(args: RunArgs) -> Result<SubmitArgs, ClientError> {
     let mut job = args.job;
     if args.tty {
         let remedy = "pass input with -i alone, or use ssh JOB.fnode after fnode ssh-config";
-        return Err(CliError::usage("-t needs a node on this machine", remedy));
+        return Err(ClientError::usage("-t needs a node on this machine", remedy));
     } else if args.interactive {
         job.no_cache = true;
         job.options = client::options::of_values([("on-lost", "fail")])?.then(&job.options);
@@ -134,24 +134,24 @@ fn job_of_run(args: RunArgs) -> Result<SubmitArgs, CliError> {
     Ok(job)
 }
 
-fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -> Result<SubmitRequest, CliError> {
+fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -> Result<SubmitRequest, ClientError> {
     if args.options.has("active-env") {
         let what = "--active-env needs a node on this machine, because its packages must fit Linux";
-        return Err(CliError::usage(what, "list the packages in a requirements.txt"));
+        return Err(ClientError::usage(what, "list the packages in a requirements.txt"));
     }
     if args
         .options
         .value("params")
         .is_some_and(|text| !text.trim_start().starts_with(['{', '[']) && !text.starts_with("---\n"))
     {
-        return Err(CliError::usage("--params is not a JSON object", "use a file with one, or JSON text"));
+        return Err(ClientError::usage("--params is not a JSON object", "use a file with one, or JSON text"));
     }
     let mut request = request(args)?;
     let Some(paths) = package_files else { return Ok(request) };
     let kind = FileKind::File { content: ContentId([0; 32]), size: 0, executable: false };
     let files = paths.into_iter().map(|path| ManifestFile { path, kind: kind.clone() }).collect();
     let manifest = Manifest { files, removed: Vec::new() };
-    manifest.check().map_err(|error| CliError::Wrong(error.to_string()))?;
+    manifest.check().map_err(|error| ClientError::Wrong(error.to_string()))?;
     let (environment, note) = environment(&manifest, args.dir(), &request)?;
     note.inspect(|note| say(&format!("fnode: {note}")));
     request.set_files(String::new(), environment, None);
@@ -159,7 +159,7 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
 }
 
 /// The packages of another system may not exist for Linux, so no node builds the environment of a laptop again.
-fn check_packages(job: &SubmitRequest, programs: &BTreeSet<String>) -> Result<(), CliError> {
+fn check_packages(job: &SubmitRequest, programs: &BTreeSet<String>) -> Result<(), ClientError> {
     let has_chosen = job.environment.is_some() || job.image.is_some() || job.packages() != Packages::Automatic;
     let mut words = job.command.iter().flat_map(|argument| argument.split([' ', '/', ';']));
     let may_use_it = words.any(|word| {
@@ -168,7 +168,7 @@ fn check_packages(job: &SubmitRequest, programs: &BTreeSet<String>) -> Result<()
     if has_chosen || !may_use_it {
         return Ok(());
     }
-    Err(CliError::usage(
+    Err(ClientError::usage(
         "the job cannot get the active environment of a laptop",
         "list its packages in a requirements.txt, or add --no-env for the Python of the node",
     ))

@@ -42,7 +42,7 @@ use cli::exit::Exit;
 use cli::output::{say, write_out};
 use cli::{NodeProgram, small_runtime};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use config::ConfigDirs;
 use error::explain;
 
@@ -100,7 +100,7 @@ fn run_foundations(args: FoundationsCli, node: &dyn NodeProgram) -> Result<Exit,
         Some(AtlasCommand::Setup(args)) => server::setup(server::home()?, args.what, console, node),
         Some(AtlasCommand::Serving(_)) => {
             let remedy = "add a foundations_package_manifest.yaml to the job, and run: foundations serve start JOB_ID";
-            Err(CliError::Start(format!("`serving` was replaced by `serve`; {remedy}")).into())
+            Err(ClientError::Start(format!("`serving` was replaced by `serve`; {remedy}")).into())
         }
         Some(command) => {
             let client = cli::client(&server::home()?, &|name| std::env::var(name).ok());
@@ -156,11 +156,11 @@ fn run_server(args: AtlasServerCli, node: &dyn NodeProgram) -> Result<Exit, Atla
 
 /// The configuration and the job in `stop CONFIG JOB`. The documentation of Foundations also had
 /// `stop job CONFIG JOB`.
-fn stop_target(args: &[String]) -> Result<(&str, &str), CliError> {
+fn stop_target(args: &[String]) -> Result<(&str, &str), ClientError> {
     match args {
         [config, job] => Ok((config, job)),
         [arg, config, job] if arg == "job" => Ok((config, job)),
-        _ => Err(CliError::usage("there are too many arguments", "write: foundations stop SCHEDULER-CONFIG JOB_ID")),
+        _ => Err(ClientError::usage("there are too many arguments", "write: foundations stop SCHEDULER-CONFIG JOB_ID")),
     }
 }
 

@@ -12,7 +12,7 @@ use cli::error::message;
 use cli::exit::Exit;
 use cli::follow;
 use cli::output::{Printer, say};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
 /// Maximum time to wait until a job has stopped. A job has some seconds before it is killed, and its end must be
@@ -67,7 +67,7 @@ pub(crate) async fn clear(mut client: Client) -> Result<Exit, AtlasError> {
             Ok(_) => removed += jobs,
             // The job has ended in the meantime.
             Err(error) if error.has_code(ErrorCode::Conflict) => {}
-            Err(error @ CliError::Refused(_)) => {
+            Err(error @ ClientError::Refused(_)) => {
                 refusals.push(format!("Job {id} stays in the queue: {}", message(&error)))
             }
             Err(error) => return Err(error.into()),
@@ -79,7 +79,7 @@ pub(crate) async fn clear(mut client: Client) -> Result<Exit, AtlasError> {
 }
 
 /// The ids of all that waits, each with its number of jobs.
-async fn queued(client: &mut Client) -> Result<Vec<(String, u64)>, CliError> {
+async fn queued(client: &mut Client) -> Result<Vec<(String, u64)>, ClientError> {
     let mut queued = Vec::new();
     for line in client.all_jobs("/jobs", &[("state", "queued"), ("all", "true")]).await? {
         match &line.array {

@@ -17,7 +17,7 @@ use cli::exit::Exit;
 use cli::follow;
 use cli::output::{Printer, say};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::{WantedFiles, copy, outputs};
 use client::report::counted;
 use yaml::read_map;
@@ -50,8 +50,8 @@ fn named(args: &GetArgs) -> Result<(String, String), AtlasError> {
         (Some(env), None, Some(job)) if args.job_option.is_none() => Ok((env.clone(), job)),
         (None, Some(env), Some(job)) => Ok((env.clone(), job)),
         (None, None, Some(job)) => Ok(("scheduler".to_owned(), job)),
-        (_, _, None) => Err(CliError::usage("the job is missing", REMEDY).into()),
-        _ => Err(CliError::usage("the job is given both as an argument and as an option", REMEDY).into()),
+        (_, _, None) => Err(ClientError::usage("the job is missing", REMEDY).into()),
+        _ => Err(ClientError::usage("the job is given both as an argument and as an option", REMEDY).into()),
     }
 }
 
@@ -86,7 +86,7 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
     let whole = args.what == GetTarget::Job;
     let wanted = WantedFiles { whole, artifacts: !whole, ..WantedFiles::default() };
     let mut found = match outputs(&mut client, &id, wanted, false).await {
-        Err(error @ CliError::Refused(_)) if !error.has_code(ErrorCode::ShuttingDown) => {
+        Err(error @ ClientError::Refused(_)) if !error.has_code(ErrorCode::ShuttingDown) => {
             return Err(could_not(&error.to_string()));
         }
         found => found?,
@@ -114,9 +114,9 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
 }
 
 /// Replaces the hint of `fnode job get` with the option of this command.
-fn with_own_hint(error: CliError) -> CliError {
+fn with_own_hint(error: ClientError) -> ClientError {
     match error {
-        CliError::File { verb, path, source, .. } => CliError::File { verb, path, source, remedy: NO_ROOM },
+        ClientError::File { verb, path, source, .. } => ClientError::File { verb, path, source, remedy: NO_ROOM },
         error => error,
     }
 }

@@ -8,7 +8,7 @@ use crate::error::AtlasError;
 use crate::queue::print;
 use api::submit::check_project;
 use cli::exit::Exit;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Files of a new project. `{project}` is replaced by its name.
 const FILES: [(&str, &str); 3] = [
@@ -21,11 +21,11 @@ const DATA: &str = "data";
 
 /// Creates the directory `project` with its files, unless it exists.
 pub(crate) fn init(project: &str) -> Result<Exit, AtlasError> {
-    check_project(project).map_err(|body| CliError::usage(body.message, body.hint))?;
+    check_project(project).map_err(|body| ClientError::usage(body.message, body.hint))?;
     let dir = Path::new(project);
     let unwritable = |source| {
         let remedy = "give this user write access, or change to another directory";
-        CliError::File { verb: "write", path: dir.to_owned(), source, remedy }
+        ClientError::File { verb: "write", path: dir.to_owned(), source, remedy }
     };
     match fs::create_dir(dir) {
         // As in Foundations, this is not a failure, because the project exists.

@@ -29,7 +29,7 @@ use cli::exit::Exit;
 use cli::output::{say, write_out};
 use cli::small_runtime;
 use cli::versions::pinning;
-use client::error::CliError;
+use client::error::ClientError;
 use yaml::read_map;
 
 /// Answers a request of the Python package. `args` are the name of the request and a path.
@@ -96,8 +96,8 @@ fn prepare(submission: Submission, directory: &Path) -> Result<serde_json::Value
 fn error_line(error: &AtlasError) -> serde_json::Value {
     let kind = match error {
         AtlasError::Foundations(_) | AtlasError::Config(_) => "configuration",
-        AtlasError::Cli(CliError::Usage { .. } | CliError::Wrong(_)) => "configuration",
-        AtlasError::Cli(CliError::NoDaemon(_)) => "no_daemon",
+        AtlasError::Cli(ClientError::Usage { .. } | ClientError::Wrong(_)) => "configuration",
+        AtlasError::Cli(ClientError::NoDaemon(_)) => "no_daemon",
         AtlasError::Cli(_) => "submission",
     };
     json!({"error": kind, "message": explain(error).0.unwrap_or_default()})

@@ -23,7 +23,7 @@ use cli::schedule;
 use cli::service::describe::curl_line;
 use cli::service::wait::{Waited, wait_for_revision};
 use cli::service::{self, requests};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::project;
 use client::{Client, segment};
@@ -126,7 +126,7 @@ async fn start_directory(
 
 /// The name of a model's service, and whether that service exists. All projects share the names of services, so it is
 /// `PROJECT-MODEL` if another project already uses the name of the model. The gateway knows both names.
-async fn service_name(client: &mut Client, project: &str, model: &str) -> Result<(String, bool), CliError> {
+async fn service_name(client: &mut Client, project: &str, model: &str) -> Result<(String, bool), ClientError> {
     let long = format!("{project}-{model}");
     let services = service::list(client, String::new()).await?.services;
     let own =
@@ -144,7 +144,7 @@ async fn existing_model(client: &mut Client, model: &OrbitModelArgs) -> Result<S
         (name, true) => Ok(name),
         (_, false) => {
             let what = format!("project {} has no model {}", model.project_name, model.model_name);
-            Err(CliError::Start(format!("{what}; see the names with: fnode service list")).into())
+            Err(ClientError::Start(format!("{what}; see the names with: fnode service list")).into())
         }
     }
 }
@@ -165,7 +165,7 @@ pub(crate) async fn monitor(mut client: Client, command: MonitorCommand, console
     };
     if !exists {
         let what = format!("project {project} has no monitor {monitor} with a schedule");
-        return Err(CliError::Start(format!("{what}; see the names with: fnode schedule list")).into());
+        return Err(ClientError::Start(format!("{what}; see the names with: fnode schedule list")).into());
     }
     match paused {
         Some(paused) => drop(schedule::set_paused(&mut client, &name, paused).await?),

@@ -12,7 +12,7 @@ use cli::output::{Printer, say};
 use cli::settings::{Setting, SettingOrigin};
 use cli::{cluster, small_runtime, values};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use local::home::Home;
 
@@ -59,16 +59,16 @@ pub(crate) fn setup(
     let response = small_runtime()?.block_on(async { Client::new(&home.value).get::<NodeInfo>("/node").await });
     match response {
         Ok(info) => print(&format!("Atlas server is running: fnode {} at http://{}", info.version, info.api)),
-        Err(CliError::NoDaemon(_)) => {
+        Err(ClientError::NoDaemon(_)) => {
             Ok(node.start(home, StartArgs { detach: true, ..StartArgs::default() }, Printer::new(false))?)
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn start_args(options: &ServerStartArgs, workers: Option<&str>) -> Result<StartArgs, CliError> {
+fn start_args(options: &ServerStartArgs, workers: Option<&str>) -> Result<StartArgs, ClientError> {
     let refuse = |text: &str| {
-        CliError::usage(format!("NUM_WORKERS={text} is not a number of workers"), "write a whole number above 0")
+        ClientError::usage(format!("NUM_WORKERS={text} is not a number of workers"), "write a whole number above 0")
     };
     let cpus = match workers {
         Some(text) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -137,7 +137,7 @@ pub(crate) async fn login(mut client: Client, console: Console) -> Result<Exit, 
 }
 
 /// The data directory, from the same settings as for `fnode`.
-pub(crate) fn home() -> Result<HomeDir, CliError> {
+pub(crate) fn home() -> Result<HomeDir, ClientError> {
     let home = cli::settings::home(None, &|name| std::env::var(name).ok())?;
     debug_assert!(
         !matches!(home.origin, SettingOrigin::Flag(_)),

@@ -19,7 +19,7 @@ use api::submit::{CACHE_MODE, SubmitRequest};
 use cli::args::SubmitArgs;
 use cli::submit::{self, Submitted};
 use client::Client;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::options::{of_values, of_words};
 use client::project;
 use client::submit::prepare::WorkKind;
@@ -122,12 +122,12 @@ impl JobRequest {
     }
 
     /// Adds the options for the configured image, unless the caller has chosen one.
-    async fn with_image(self, client: &mut Client, console: Console) -> Result<Self, CliError> {
+    async fn with_image(self, client: &mut Client, console: Console) -> Result<Self, ClientError> {
         let has_engine = self.image.is_some() && crate::worker_image::has_engine(client).await?;
         self.with_image_if(has_engine, console)
     }
 
-    fn with_image_if(mut self, has_engine: bool, console: Console) -> Result<Self, CliError> {
+    fn with_image_if(mut self, has_engine: bool, console: Console) -> Result<Self, ClientError> {
         if self.options.iter().any(|option| option.starts_with("--image=")) {
             self.options.push("--no-entrypoint".to_owned());
         } else if let Some(image) = &self.image {
@@ -265,7 +265,7 @@ impl Submission {
         let has_script = self.options.iter().any(|option| option.starts_with("--sbatch="));
         let command = match self.task {
             AtlasTask::Command { entrypoint: None, command, .. } if has_script => command.split()?,
-            _ if has_script => return Err(CliError::usage("sbatch replaces the program", "give only one").into()),
+            _ if has_script => return Err(ClientError::usage("sbatch replaces the program", "give only one").into()),
             task => task.command(config.entrypoint.as_deref(), &directory, console)?,
         };
         Ok(JobRequest {
@@ -352,7 +352,7 @@ fn split_command(text: &str) -> Result<Vec<String>, AtlasError> {
     // Unicode reserves this character for the internal use of programs.
     const HIDDEN_HASH: &str = "\u{ffff}";
     let Some(words) = shlex::split(&text.replace('#', HIDDEN_HASH)) else {
-        return Err(CliError::usage(format!("{text:?} has a quote that is not closed"), "close the quote").into());
+        return Err(ClientError::usage(format!("{text:?} has a quote that is not closed"), "close the quote").into());
     };
     Ok(words.iter().map(|word| word.replace(HIDDEN_HASH, "#")).collect())
 }
@@ -477,7 +477,7 @@ fn warn_of_size(bundle_bytes: u64, console: Console) {
 }
 
 /// The arguments for `fnode submit`. The options of the caller have precedence over the configuration.
-fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
+fn arguments(request: &JobRequest) -> Result<SubmitArgs, ClientError> {
     let configured = [
         ("project", Some(request.project.clone())),
         ("gpus", (request.gpus > 0).then(|| request.gpus.to_string())),

@@ -17,7 +17,7 @@ use cli::follow;
 use cli::follow::LogStart;
 use cli::output::{Printer, say, write_out};
 use client::Client;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use local::home::Home;
 
 pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console: Console) -> Result<Exit, AtlasError> {
@@ -67,7 +67,7 @@ pub(crate) async fn drive(
         return Err(AtlasError::Foundations(format!("Driver file `{name}` does not exist")));
     }
     let _: NodeInfo = client.get("/node").await?;
-    let failed = |error: std::io::Error| CliError::Start(format!("cannot run {name}: {}", plain(&error)));
+    let failed = |error: std::io::Error| ClientError::Start(format!("cannot run {name}: {}", plain(&error)));
     let sdk = local::sdk::unpack(package, &Home::new(client.home()).sdk()).map_err(failed)?;
     // Foundations imported drivers from the root of the project, so their own imports rely on that.
     let current_dir = std::env::current_dir().map_err(failed)?;
@@ -97,7 +97,7 @@ pub(crate) async fn drive(
 fn submit_arguments(args: &ProjectSubmitArgs) -> Result<(String, PathBuf, CommandLine), AtlasError> {
     let usage = |what: &str| {
         let remedy = "write: foundations submit SCHEDULER-CONFIG JOB-DIRECTORY COMMAND...";
-        AtlasError::Cli(CliError::usage(what, remedy))
+        AtlasError::Cli(ClientError::usage(what, remedy))
     };
     let has_options =
         args.config_option.is_some() || args.directory_option.is_some() || !args.command_option.is_empty();

@@ -2,7 +2,7 @@
 
 use api::image::{Images, parse_name};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 use crate::console::Console;
 
@@ -10,7 +10,7 @@ use crate::console::Console;
 const FORMER_REGISTRIES: [&str; 2] = ["us.gcr.io/atlas-ce/", "us.gcr.io/dessa-atlas/"];
 
 /// Whether a node of the cluster can run containers.
-pub(crate) async fn has_engine(client: &mut Client) -> Result<bool, CliError> {
+pub(crate) async fn has_engine(client: &mut Client) -> Result<bool, ClientError> {
     Ok(!client.get::<Images>("/images").await?.nodes_with_engine.is_empty())
 }
 
@@ -20,11 +20,11 @@ pub(crate) fn options(
     has_engine: bool,
     is_lenient: bool,
     console: Console,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, ClientError> {
     let why = if FORMER_REGISTRIES.iter().any(|registry| image.starts_with(registry)) {
         "it is a worker of Atlas, which fnode replaces"
     } else if has_engine {
-        parse_name(image).map_err(CliError::Refused)?;
+        parse_name(image).map_err(ClientError::Refused)?;
         console.info(&format!("The job runs in a container of the image {image}."));
         // The entry point of a worker is Python, which the command contains already.
         return Ok(vec![format!("--image={image}"), "--no-entrypoint".to_owned()]);
@@ -32,7 +32,7 @@ pub(crate) fn options(
         "no node has Podman or Docker"
     } else {
         let what = format!("worker's image {image} needs Podman or Docker, which no node has");
-        return Err(CliError::usage(what, "install one on a node, or remove the image from job.config.yaml"));
+        return Err(ClientError::usage(what, "install one on a node, or remove the image from job.config.yaml"));
     };
     console.warning(&format!("worker's image {image} is not used: {why}; the job runs as a process of its node"));
     Ok(Vec::new())

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::submit::signal_name;
 use cli::output::{say, write_out};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::submit::sbatch::options;
 use client::submit::sbatch::options::{SBATCH, SRUN, SlurmOptions, take, take_count};
 use client::submit::sbatch::{translation, values};
@@ -289,9 +289,9 @@ async fn after(limit: Option<Duration>) {
     sleep(limit.unwrap_or(Duration::MAX)).await;
 }
 
-fn write_to(file: Option<&File>, bytes: &[u8]) -> Result<(), CliError> {
+fn write_to(file: Option<&File>, bytes: &[u8]) -> Result<(), ClientError> {
     let Some(mut file) = file else { return write_out(bytes) };
-    file.write_all(bytes).map_err(|error| CliError::Wrong(format!("cannot write the output: {}", plain(&error))))
+    file.write_all(bytes).map_err(|error| ClientError::Wrong(format!("cannot write the output: {}", plain(&error))))
 }
 
 /// Starts the tasks, and returns their highest exit code. The node itself sends the signal `warning` to the tasks.
@@ -311,7 +311,7 @@ async fn follow(
                 SessionFrame::Output(bytes) => {
                     if let Err(error) = write_to(files[0].as_ref(), &bytes) {
                         // A reader such as `head` may end early. Any other error loses output.
-                        if !matches!(error, CliError::OutputClosed) && worst.replace(worst.get().max(1)) == 0 {
+                        if !matches!(error, ClientError::OutputClosed) && worst.replace(worst.get().max(1)) == 0 {
                             say(&format!("srun: {error}"));
                         }
                         must_end.notify_one();

@@ -10,7 +10,7 @@ from typing import Any, Sequence
 from .. import _client, _console, _project, _shell, _system
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, environment, fetched, hub, listing, plans, private_files, slips, text, upload
+from . import checkout, command, environment, fetched, hub, listing, plans, private_files, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -75,10 +75,10 @@ class Submission:
             self._add_copies(root)
         self.plan = self._ask(self._say)
         request = self.plan["request"]
-        request["command"] = slips.for_linux(request["command"], here, self._from_start())
+        request["command"] = command.for_linux(request["command"], here, self._from_start())
         if self._entries:
-            request["command"] = slips.into_copy(request["command"], root, self._entries, self.plan["work"])
-        for warning in slips.about_command(request["command"], self._from_start()):
+            request["command"] = command.into_copy(request["command"], root, self._entries, self.plan["work"])
+        for warning in command.about_command(request["command"], self._from_start()):
             self._say("warning: " + warning)
         if not self.plan["no_bundle"]:
             request["checkout"], changed = checkout.add_checkout(self._client, root, self._entries)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use api::options::{JobOption, Options};
 use clap::Args;
 use client::directory::top::SentDirectory;
-use client::error::CliError;
+use client::error::ClientError;
 
 pub(crate) const EXAMPLES: &str = "\
 The job runs in its own copy of DIR, on the node that fits best. Without DIR, it gets your whole git repository, and \
@@ -154,7 +154,7 @@ impl SubmitArgs {
     }
 
     /// The directory to send. `None` with `--no-bundle`.
-    pub fn sent_directory(&self) -> Result<Option<SentDirectory>, CliError> {
+    pub fn sent_directory(&self) -> Result<Option<SentDirectory>, ClientError> {
         if self.found.is_some() {
             return Ok(self.found.clone());
         }
@@ -162,7 +162,7 @@ impl SubmitArgs {
     }
 
     /// The top of that directory.
-    pub fn top(&self) -> Result<Option<PathBuf>, CliError> {
+    pub fn top(&self) -> Result<Option<PathBuf>, ClientError> {
         Ok(self.sent_directory()?.map(|sent| sent.top))
     }
 }

@@ -15,7 +15,7 @@ use api::cache::{
     CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo, CacheKeepRequest, CachePurgeRequest,
     CachePurged, CacheStats,
 };
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::{Client, segment};
 use verify::verify;
@@ -23,7 +23,7 @@ use verify::verify;
 /// Number of digits of a key in tables. They identify the key.
 const KEY_DIGITS: usize = 12;
 
-pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         CacheCommand::Stats => {
             let stats: CacheStats = client.get("/cache/stats").await?;

@@ -19,7 +19,7 @@ use crate::output::{Printer, say, table};
 use api::cache::{CacheCheckRequest, CacheChecked};
 use api::submit::CACHE_MODE;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::bar;
 use client::report::counted;
 
@@ -52,7 +52,7 @@ struct Differing {
     key: String,
 }
 
-pub(crate) async fn verify(mut client: Client, args: CacheVerifyArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn verify(mut client: Client, args: CacheVerifyArgs, output: Printer) -> Result<Exit, ClientError> {
     if args.command.is_empty() {
         return check(&mut client, output).await;
     }
@@ -60,7 +60,7 @@ pub(crate) async fn verify(mut client: Client, args: CacheVerifyArgs, output: Pr
 }
 
 /// Verifies the hashes of all cached results on this node.
-async fn check(client: &mut Client, output: Printer) -> Result<Exit, CliError> {
+async fn check(client: &mut Client, output: Printer) -> Result<Exit, ClientError> {
     let mut all = CacheChecked::default();
     let bar = bar("hashing", output.is_json());
     loop {
@@ -95,8 +95,8 @@ fn checked_text(all: &CacheChecked) -> String {
 }
 
 /// Runs a program whose cached calls are computed again, and prints the differences.
-fn recompute(args: &CacheVerifyArgs, output: Printer) -> Result<Exit, CliError> {
-    let report = tempfile::NamedTempFile::new().map_err(|source| CliError::File {
+fn recompute(args: &CacheVerifyArgs, output: Printer) -> Result<Exit, ClientError> {
+    let report = tempfile::NamedTempFile::new().map_err(|source| ClientError::File {
         verb: "create a file in",
         path: std::env::temp_dir(),
         source,
@@ -116,9 +116,9 @@ fn recompute(args: &CacheVerifyArgs, output: Printer) -> Result<Exit, CliError> 
     Ok(if status.success() && verified.differ.is_empty() { Exit::Done } else { Exit::Failed })
 }
 
-fn run(args: &CacheVerifyArgs, mode: &str, report: &Path, output: Printer) -> Result<ExitStatus, CliError> {
+fn run(args: &CacheVerifyArgs, mode: &str, report: &Path, output: Printer) -> Result<ExitStatus, ClientError> {
     let Some((program, words)) = args.command.split_first() else {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             "there is no command",
             "write for example: fnode cache verify -- python3 train.py",
         ));
@@ -128,10 +128,10 @@ fn run(args: &CacheVerifyArgs, mode: &str, report: &Path, output: Printer) -> Re
     command.args(words).env(CACHE_MODE, mode).env(REPORT, report);
     if output.is_json() {
         // Standard output is only for JSON, so the output of the program goes to standard error.
-        let errors = io::stderr().as_fd().try_clone_to_owned().map_err(CliError::Output)?;
+        let errors = io::stderr().as_fd().try_clone_to_owned().map_err(ClientError::Output)?;
         command.stdout(errors);
     }
-    command.status().map_err(|source: io::Error| CliError::File {
+    command.status().map_err(|source: io::Error| ClientError::File {
         verb: "run",
         path: program.into(),
         source,

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::short;
 use crate::output::Printer;
 use crate::output::time::{ago, now_unix_ms};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::{Client, segment};
 
@@ -34,7 +34,7 @@ struct NotedCall {
     key: String,
 }
 
-pub(super) async fn why(client: &mut Client, given: &str, output: Printer) -> Result<(), CliError> {
+pub(super) async fn why(client: &mut Client, given: &str, output: Printer) -> Result<(), ClientError> {
     match explain(client, given).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => {
             let job = find_job(client, given).await?;
@@ -48,11 +48,11 @@ pub(super) async fn why(client: &mut Client, given: &str, output: Printer) -> Re
     }
 }
 
-async fn explain(client: &mut Client, name: &str) -> Result<CacheWhy, CliError> {
+async fn explain(client: &mut Client, name: &str) -> Result<CacheWhy, ClientError> {
     client.get(&format!("/cache/entries/{}/why", segment(name))).await
 }
 
-async fn calls_of(client: &mut Client, job: &str) -> Result<Vec<NotedCall>, CliError> {
+async fn calls_of(client: &mut Client, job: &str) -> Result<Vec<NotedCall>, ClientError> {
     let path = format!("/cache/entries?function={}", segment(&format!("job {job} (inputs)")));
     let notes: CacheEntries = client.get(&path).await?;
     let mut calls = Vec::new();

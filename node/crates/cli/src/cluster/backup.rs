@@ -10,14 +10,14 @@ use crate::args::BackupArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::bar;
 use client::report::counted;
 
 /// Maximum number of lines in a list of lacking files. `--json` has all.
 const LINES_SHOWN: usize = 100;
 
-pub(crate) async fn backup(mut client: Client, args: &BackupArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn backup(mut client: Client, args: &BackupArgs, output: Printer) -> Result<Exit, ClientError> {
     let BackupArgs { secrets, skip_missing, keep, .. } = *args;
     let retry_for_s = args.retry_for.map(|time| time.as_secs());
     let request =
@@ -32,7 +32,7 @@ pub(crate) async fn backup(mut client: Client, args: &BackupArgs, output: Printe
         }
         bar.set_length(bytes_total);
         bar.set_position(bytes_done);
-        error.map_or(Ok(result), |error| Err(CliError::Refused(error)))
+        error.map_or(Ok(result), |error| Err(ClientError::Refused(error)))
     };
     let result = client.follow(response, take).await;
     bar.finish_and_clear();
@@ -67,18 +67,19 @@ pub fn contents(info: &BackupInfo) -> String {
 }
 
 /// An address stays as it is. A path becomes absolute, because the node has another working directory.
-pub fn place(text: &str) -> Result<String, CliError> {
+pub fn place(text: &str) -> Result<String, ClientError> {
     let place = if text.contains("://") {
         text.to_owned()
     } else if text.starts_with('~') || text.split('/').next().is_some_and(|first| first.contains(':')) {
         let remedy = "write a whole path of this machine, or s3://BUCKET/PREFIX; mount the disk of another host first";
-        return Err(CliError::usage(format!("{text:?} is neither a directory nor an object store"), remedy));
+        return Err(ClientError::usage(format!("{text:?} is neither a directory nor an object store"), remedy));
     } else if Path::new(text).is_file() {
-        return Err(CliError::usage(format!("{text} is a file"), "write the directory of the backups"));
+        return Err(ClientError::usage(format!("{text} is a file"), "write the directory of the backups"));
     } else {
-        let path = std::path::absolute(text).map_err(|_| CliError::usage("the place is empty", "write a directory"))?;
+        let path =
+            std::path::absolute(text).map_err(|_| ClientError::usage("the place is empty", "write a directory"))?;
         let real = |part: &Path| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?));
         format!("file://{}", path.ancestors().find_map(real).unwrap_or_default().display())
     };
-    proto::model::place::Place::parse(&place).map(|_| place).map_err(CliError::Wrong)
+    proto::model::place::Place::parse(&place).map(|_| place).map_err(ClientError::Wrong)
 }

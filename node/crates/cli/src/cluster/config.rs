@@ -7,13 +7,13 @@ use crate::exit::Exit;
 use crate::output::{Printer, print_done, say, table};
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Prints the settings of the running daemon. `next` are those of a daemon that would be started now without options.
-pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Printer) -> Result<Exit, ClientError> {
     let settings = match client.get::<SettingsInfo>("/settings").await {
         Ok(running) => with_changes(running.settings, &next),
-        Err(CliError::NoDaemon(_)) => {
+        Err(ClientError::NoDaemon(_)) => {
             if !output.is_json() {
                 say("fnode: no daemon is running; these are the settings for the next start");
             }
@@ -47,7 +47,7 @@ fn text(settings: &[SettingInfo]) -> String {
     table(if has_changes { &titles } else { &titles[..3] }, rows)
 }
 
-pub(crate) async fn limit(mut client: Client, args: &LimitArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn limit(mut client: Client, args: &LimitArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = LimitRequest {
         reset: args.reset,
         cpu_milli: args.cpus,

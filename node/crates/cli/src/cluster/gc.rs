@@ -9,10 +9,10 @@ use crate::output::question::confirmed;
 use crate::output::{Printer, table};
 use api::{CollectRequest, Collected};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 
-pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Result<Exit, ClientError> {
     let mut request = CollectRequest {
         older_than_s: args.older_than.map_or(0, |age| age.as_secs().max(1)),
         max_bytes: args.max_size.map(|size| size.0),
@@ -26,7 +26,7 @@ pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Re
         request.keep_last_copies = would.last_copies == 0;
         if would.last_copies > 0 && !confirmed(&format!("{} Remove them?", last_copies(&would)))? {
             let what = format!("nothing was removed: {}", last_copies(&would).trim_end_matches('.'));
-            return Err(CliError::usage(what, "use --yes to remove them, or protect jobs with fnode job keep"));
+            return Err(ClientError::usage(what, "use --yes to remove them, or protect jobs with fnode job keep"));
         }
     }
     let collected: Collected = client.post("/gc", &request).await?;

@@ -13,7 +13,7 @@ use std::process::Command;
 use proto::cluster::ticket::{Ticket, TicketError};
 
 use crate::output::say;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::text_file;
 
 /// Maximum size of the text with a ticket, in bytes.
@@ -23,7 +23,7 @@ const TEXT_MAX: u64 = 64 << 10;
 ///
 /// This function does not return if the value is the ticket itself. The program then starts again without the ticket
 /// in its arguments.
-pub fn read_ticket(given: Option<&str>) -> Result<Ticket, CliError> {
+pub fn read_ticket(given: Option<&str>) -> Result<Ticket, ClientError> {
     let text = match given {
         None if io::stdin().is_terminal() => return ask(io::stdin().lock()),
         None | Some("-") => {
@@ -42,21 +42,21 @@ pub fn read_ticket(given: Option<&str>) -> Result<Ticket, CliError> {
     usable(text.split_once("\nexport ").map_or(&text, |(ticket, _)| ticket))
 }
 
-fn unreadable_input(source: io::Error) -> CliError {
+fn unreadable_input(source: io::Error) -> ClientError {
     let remedy = "write the output of fnode invite to standard input";
-    CliError::File { verb: "read", path: "standard input".into(), source, remedy }
+    ClientError::File { verb: "read", path: "standard input".into(), source, remedy }
 }
 
 /// Parses the ticket and checks that it has not expired.
-fn usable(text: &str) -> Result<Ticket, CliError> {
-    let refuse = |error: TicketError| CliError::Start(format!("cannot join: {error}"));
+fn usable(text: &str) -> Result<Ticket, ClientError> {
+    let refuse = |error: TicketError| ClientError::Start(format!("cannot join: {error}"));
     let ticket: Ticket = text.parse().map_err(refuse)?;
     ticket.check_not_expired(crate::output::time::now_unix_ms()).map_err(refuse)?;
     Ok(ticket)
 }
 
 /// Asks for the ticket on the terminal. A ticket that was copied from an e-mail can have several lines.
-fn ask(mut input: impl BufRead) -> Result<Ticket, CliError> {
+fn ask(mut input: impl BufRead) -> Result<Ticket, ClientError> {
     say("Paste the ticket that fnode invite printed on a member, then press Enter:");
     let mut text = String::new();
     loop {
@@ -72,7 +72,7 @@ fn ask(mut input: impl BufRead) -> Result<Ticket, CliError> {
 }
 
 /// Starts this program again with `ticket` on standard input instead of in its arguments. Returns only if that fails.
-fn restart_without(argument: &str, ticket: &Ticket) -> CliError {
+fn restart_without(argument: &str, ticket: &Ticket) -> ClientError {
     say("fnode: other users of this machine could read the ticket; \
          next time use --join without it, and paste it when asked");
     let restart = || -> io::Result<()> {
@@ -89,7 +89,7 @@ fn restart_without(argument: &str, ticket: &Ticket) -> CliError {
     };
     let why = restart().map_or_else(|error| plain(&error), |()| "the program did not restart".to_owned());
     let remedy = "put the ticket into a file, or write it to standard input with --join -";
-    CliError::Start(format!("cannot remove the ticket from the arguments: {why}; {remedy}"))
+    ClientError::Start(format!("cannot remove the ticket from the arguments: {why}; {remedy}"))
 }
 
 /// The argument `arg`, with `-` instead of the ticket.

@@ -37,7 +37,7 @@ use api::node::{
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::{Client, segment};
 use proto::ByteSize;
@@ -52,7 +52,7 @@ const GONE_MAX: Duration = Duration::from_secs(15);
 /// Number of jobs in `project show`.
 const PROJECT_JOBS: u32 = 10;
 
-pub async fn shutdown(client: Client, request: &ShutdownRequest, output: Printer) -> Result<Exit, CliError> {
+pub async fn shutdown(client: Client, request: &ShutdownRequest, output: Printer) -> Result<Exit, ClientError> {
     let mut client = client.with_any_version();
     let info: NodeInfo = client.get("/node").await?;
     let done: Done = client.post("/shutdown", request).await?;
@@ -81,7 +81,7 @@ fn is_that_process(pid: u32) -> bool {
     job_files::processes::stat(pid).is_ok_and(|stat| stat.comm.starts_with("fnode") && !matches!(stat.state, 'Z' | 'X'))
 }
 
-pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = InviteRequest { ttl_s: args.ttl.as_secs().max(1), revoke: args.revoke };
     let invitation: Invitation = client.post("/invite", &request).await?;
     if std::io::stdout().is_terminal() && !output.is_json() {
@@ -95,12 +95,12 @@ pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Printe
     output.finish(&invitation, |invitation| invitation.ticket.clone())
 }
 
-pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Result<Exit, ClientError> {
     print_done(&client.post(path, &()).await?, output)
 }
 
 /// `fnode doctor`: checks this machine. It works with and without a daemon.
-pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Printer) -> Result<Exit, ClientError> {
     let home = client.home().to_owned();
     let mut client = client.with_any_version();
     let info = client.get::<NodeInfo>("/node").await;
@@ -149,7 +149,7 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
     doctor::report::print(&findings.findings, None, output)
 }
 
-pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printer) -> Result<Exit, ClientError> {
     if !args.watch {
         let status: Status = client.get("/status").await?;
         return output.finish(&status, |status| status_text(status, output));
@@ -158,7 +158,7 @@ pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printe
 }
 
 /// Prints the status again and again. Returns only with an error.
-async fn watch_status(mut client: Client, output: Printer) -> Result<Exit, CliError> {
+async fn watch_status(mut client: Client, output: Printer) -> Result<Exit, ClientError> {
     let mut events = crate::follow::EventLines::open(client.another()).await?;
     loop {
         let status: Status = client.get("/status").await?;
@@ -302,7 +302,7 @@ fn cpus(milli: u32) -> String {
     format!("{}", f64::from(milli) / 1_000.0)
 }
 
-pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         NodeCommand::List => {
             let nodes: Nodes = client.get("/nodes").await?;
@@ -326,7 +326,7 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
     }
 }
 
-async fn label(mut client: Client, args: LabelArgs, output: Printer) -> Result<Exit, CliError> {
+async fn label(mut client: Client, args: LabelArgs, output: Printer) -> Result<Exit, ClientError> {
     let path = format!("/nodes/{}/labels", segment(&args.node));
     let request = LabelRequest { set: args.labels.into_iter().collect(), remove: args.remove.into_iter().collect() };
     print_done(&client.json(Method::PATCH, &path, Some(&request)).await?, output)
@@ -373,7 +373,7 @@ fn node_text(node: &NodeStatus) -> String {
     fields(&pairs)
 }
 
-pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         SecretCommand::Set(args) => {
             let path = secret_path(&args.secret)?;
@@ -392,15 +392,15 @@ pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: P
     }
 }
 
-fn secret_path(args: &crate::args::SecretNameArgs) -> Result<String, CliError> {
+fn secret_path(args: &crate::args::SecretNameArgs) -> Result<String, ClientError> {
     let variable = proto::private::secret::SecretKey::parse(&args.name).variable;
-    crate::values::secret_name(&variable).map_err(CliError::Wrong)?;
+    crate::values::secret_name(&variable).map_err(ClientError::Wrong)?;
     let name = args.project.as_ref().map_or_else(|| args.name.clone(), |project| format!("{project}/{}", args.name));
     Ok(format!("/secrets/{}", segment(&name)))
 }
 
 /// Reads the value, without the line break that editors and `echo` add.
-fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
+fn read_secret(args: &SecretSetArgs) -> Result<Bytes, ClientError> {
     let max = api::submit::SECRET_MAX as u64 + 2;
     let mut value = Vec::new();
     let (path, read) = match &args.file {
@@ -416,23 +416,23 @@ fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
         }
     };
     let remedy = "write the value to standard input, or use --file";
-    read.map_err(|source| CliError::File { verb: "read", path, source, remedy })?;
+    read.map_err(|source| ClientError::File { verb: "read", path, source, remedy })?;
     if value.ends_with(b"\n") {
         value.pop();
     }
     if value.len() > api::submit::SECRET_MAX {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             "the value is longer than 64 KiB",
             "store a file on the nodes and use its path with --data",
         ));
     }
     if value.is_empty() {
-        return Err(CliError::usage("the value is empty", "write it to standard input, or use --file"));
+        return Err(ClientError::usage("the value is empty", "write it to standard input, or use --file"));
     }
     Ok(Bytes::from(value))
 }
 
-pub(crate) async fn project(mut client: Client, command: ProjectCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn project(mut client: Client, command: ProjectCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         ProjectCommand::List => {
             let projects: Projects = client.get("/projects").await?;
@@ -462,7 +462,7 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
             let path = format!("/projects/{}", segment(&args.project));
             let what = project_contents(&client.get(&path).await?);
             if !args.yes && !confirmed(&format!("Delete {what}? This cannot be undone."))? {
-                return Err(CliError::usage("nothing was deleted", format!("use --yes to delete {what}")));
+                return Err(ClientError::usage("nothing was deleted", format!("use --yes to delete {what}")));
             }
             print_done(&client.delete(&path).await?, output)
         }
@@ -499,7 +499,7 @@ fn project_contents(project: &ProjectInfo) -> String {
     format!("project {}{}{}", project.name, if parts.is_empty() { "" } else { " with " }, parts.join(", "))
 }
 
-async fn show_project(mut client: Client, name: &str, output: Printer) -> Result<Exit, CliError> {
+async fn show_project(mut client: Client, name: &str, output: Printer) -> Result<Exit, ClientError> {
     let path = format!("/projects/{}", segment(name));
     let project: ProjectInfo = client.get(&path).await?;
     let notes: ProjectNotes = client.get(&format!("{path}/notes")).await?;
@@ -574,7 +574,7 @@ fn project_text(project: &ProjectInfo) -> String {
 }
 
 /// `fnode version`. It works without a daemon.
-pub(crate) async fn version(client: Client, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn version(client: Client, output: Printer) -> Result<Exit, ClientError> {
     #[derive(Serialize)]
     struct Versions {
         version: &'static str,

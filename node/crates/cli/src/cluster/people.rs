@@ -16,12 +16,12 @@ use crate::args::{
 use crate::exit::Exit;
 use crate::output::time::{date, now_unix_ms};
 use crate::output::{Printer, fields, print_done, say, serde_text, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, query, segment};
 
 const USAGE_TITLES: [&str; 4] = ["cpus", "gpus", "queued", "storage"];
 
-pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, ClientError> {
     output.finish(&client.get("/whoami").await?, |me: &Identity| {
         let mut rows = user_rows(&me.user);
         rows.insert(1, ("known by", me.via.clone()));
@@ -36,7 +36,7 @@ pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, 
     })
 }
 
-pub(crate) async fn user(mut client: Client, command: UserCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn user(mut client: Client, command: UserCommand, output: Printer) -> Result<Exit, ClientError> {
     let path = |name: &str| format!("/users/{}", segment(name));
     let done = match command {
         UserCommand::List => {
@@ -138,7 +138,7 @@ fn members_path(project: &str) -> String {
     format!("/projects/{}/members", segment(project))
 }
 
-pub(crate) async fn member(mut client: Client, command: MemberCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn member(mut client: Client, command: MemberCommand, output: Printer) -> Result<Exit, ClientError> {
     let path = |project: &str, user: &str| format!("{}/{}", members_path(project), segment(user));
     let done = match command {
         MemberCommand::List { project } => {
@@ -163,7 +163,7 @@ fn member_table(all: &ProjectMembers) -> String {
     }
 }
 
-pub(crate) async fn open_project(mut client: Client, project: &str, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn open_project(mut client: Client, project: &str, output: Printer) -> Result<Exit, ClientError> {
     print_done(&client.delete(&members_path(project)).await?, output)
 }
 
@@ -171,7 +171,7 @@ pub(crate) async fn project_quota(
     mut client: Client,
     args: &ProjectQuotaArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let before: ProjectMembers = client.get(&members_path(&args.project)).await?;
     if let Some(quota) = changed_quota(&args.quota, before.quota) {
         let path = format!("/projects/{}/quota", segment(&args.project));
@@ -181,7 +181,7 @@ pub(crate) async fn project_quota(
     output.finish(&before, |_| fields(&rows).trim_end().to_owned())
 }
 
-pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         TokenCommand::Create(args) => {
             let (user, project) = (args.user.unwrap_or_default(), args.project.unwrap_or_default());
@@ -213,7 +213,11 @@ pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Pri
             let named: Vec<&str> = all.tokens.iter().filter(|it| it.name == token).map(|it| it.id.as_str()).collect();
             if named.len() > 1 {
                 let message = format!("several tokens have this name: {}", named.join(", "));
-                return Err(CliError::Refused(ErrorBody::new(ErrorCode::Ambiguous, message, "use one of these ids")));
+                return Err(ClientError::Refused(ErrorBody::new(
+                    ErrorCode::Ambiguous,
+                    message,
+                    "use one of these ids",
+                )));
             }
             let path = format!("/tokens/{}", segment(named.first().copied().unwrap_or(&token)));
             return print_done(&client.delete(&path).await?, output);
@@ -247,7 +251,7 @@ fn token_table(all: &TokenList) -> String {
     table(&["id", "name", "user", "project", "scope", "expires"], all.tokens.iter().map(row))
 }
 
-pub(crate) async fn audit(mut client: Client, args: AuditArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn audit(mut client: Client, args: AuditArgs, output: Printer) -> Result<Exit, ClientError> {
     let filters = query(&[
         ("user", args.user.unwrap_or_default()),
         ("project", args.project.unwrap_or_default()),

@@ -15,7 +15,7 @@ use crate::args::{DrainArgs, RemoveNodeArgs};
 use crate::exit::Exit;
 use crate::output::question::confirmed;
 use crate::output::{Printer, print_done, say};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::bar;
 use client::{Client, segment};
 
@@ -39,7 +39,7 @@ pub(super) async fn drain(
     drained: bool,
     waits: bool,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let waits = waits && args.gpus.is_empty();
     let done = set_drained(&mut client, &args.node, &DrainRequest { drained, gpus: args.gpus }).await?;
     if !waits {
@@ -54,12 +54,12 @@ pub(super) async fn drain(
     Ok(if is_stuck { Exit::Failed } else { Exit::Done })
 }
 
-pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Printer) -> Result<Exit, ClientError> {
     let node: NodeStatus = client.get(&format!("/nodes/{}", segment(&args.node))).await?;
     let all: api::node::Nodes = client.get("/nodes").await?;
     if let Some(dead) = all.nodes.iter().find(|other| other.name == args.node && other.id != node.id) {
         let what = format!("{:?} matches several nodes: {:.8}, {:.8} (unreachable)", args.node, node.id, dead.id);
-        return Err(CliError::usage(what, "use one of these ids"));
+        return Err(ClientError::usage(what, "use one of these ids"));
     }
     let path = format!("/nodes/{}?keep_jobs={}&force={}", node.id, args.keep_jobs, args.force);
     // A node that is shut out must not be able to delay that by slow answers.
@@ -71,7 +71,7 @@ pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Pr
             say(&consequences(&handover));
         }
         if !confirmed(&format!("Remove {} ({}) permanently from the cluster?", node.name, short_id(&node.id)))? {
-            return Err(CliError::usage("nothing was removed", "answer y, or use --yes"));
+            return Err(ClientError::usage("nothing was removed", "answer y, or use --yes"));
         }
     }
     if handover.copying.items > 0 && !args.force {
@@ -90,11 +90,11 @@ pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Pr
     output.finish(&Retired { done, handover }, |it| format!("{}\n{}", it.done.done, consequences(&it.handover)))
 }
 
-async fn set_drained(client: &mut Client, node: &str, request: &DrainRequest) -> Result<Done, CliError> {
+async fn set_drained(client: &mut Client, node: &str, request: &DrainRequest) -> Result<Done, ClientError> {
     client.json(Method::PUT, &format!("/nodes/{}/drained", segment(node)), Some(request)).await
 }
 
-async fn look(client: &mut Client, id: &str) -> Result<HandoverState, CliError> {
+async fn look(client: &mut Client, id: &str) -> Result<HandoverState, ClientError> {
     client.get(&format!("/nodes/{id}/handover")).await
 }
 
@@ -104,7 +104,7 @@ async fn follow(
     id: &str,
     mut state: HandoverState,
     output: Printer,
-) -> Result<HandoverState, CliError> {
+) -> Result<HandoverState, ClientError> {
     if state.copying.items == 0 {
         return Ok(state);
     }
@@ -125,7 +125,7 @@ async fn follow(
     }
     bar.finish_and_clear();
     if !state.is_reachable {
-        return Err(CliError::Start(
+        return Err(ClientError::Start(
             "the node went away during its handover; start it, or try again if it is lost".to_owned(),
         ));
     }

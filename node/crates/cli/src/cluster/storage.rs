@@ -15,7 +15,7 @@ use crate::exit::Exit;
 use crate::output::question::confirmed;
 use crate::output::time::{ago, now_unix_ms};
 use crate::output::{Printer, fields, print_done, say, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::report::bar;
 use client::report::counted;
@@ -28,7 +28,7 @@ const LARGEST: usize = 5;
 const LISTED: usize = 20;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-pub(crate) async fn storage(mut client: Client, args: StorageArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn storage(mut client: Client, args: StorageArgs, output: Printer) -> Result<Exit, ClientError> {
     match args.command {
         None => {
             let report = client.get(if args.fresh { FRESH_REPORT } else { REPORT }).await?;
@@ -43,7 +43,7 @@ pub(crate) async fn storage(mut client: Client, args: StorageArgs, output: Print
         Some(StorageCommand::AcceptLoss { yes }) => {
             let StorageReport { no_copy, nodes, at_risk: mut lost, .. } = client.get(FRESH_REPORT).await?;
             if let Some(NodeStorage { name, .. }) = nodes.iter().find(|it| it.is_away && no_copy.items > 0) {
-                return Err(CliError::Start(format!(
+                return Err(ClientError::Start(format!(
                     "{name} is away and may have these files; start it, or remove it first"
                 )));
             }
@@ -53,7 +53,7 @@ pub(crate) async fn storage(mut client: Client, args: StorageArgs, output: Print
                 "{list}\nGive up {no_copy}? Where the list of files is lost, the clean-up then removes these files."
             );
             if no_copy.items > 0 && !yes && !confirmed(&question)? {
-                return Err(CliError::usage(
+                return Err(ClientError::usage(
                     "nothing was changed",
                     format!("use --yes to give up {no_copy}; fnode storage lists them"),
                 ));
@@ -176,7 +176,7 @@ fn sizes(title: &str, all: &[SpaceUse], shown: usize) -> String {
 }
 
 /// Lets all nodes make a check, and waits for its end.
-pub(super) async fn check_all(client: &mut Client, output: Printer) -> Result<(), CliError> {
+pub(super) async fn check_all(client: &mut Client, output: Printer) -> Result<(), ClientError> {
     let (started, bar): (Done, _) = (client.post("/storage/check", &()).await?, bar("checking", output.is_json()));
     if !output.is_json() {
         say(&format!("{}; they go on after Ctrl-C", started.done));
@@ -194,7 +194,7 @@ pub(super) async fn check_all(client: &mut Client, output: Printer) -> Result<()
     Ok(())
 }
 
-async fn check(mut client: Client, output: Printer) -> Result<Exit, CliError> {
+async fn check(mut client: Client, output: Printer) -> Result<Exit, ClientError> {
     check_all(&mut client, output).await?;
     let report: StorageReport = client.get(FRESH_REPORT).await?;
     output.print(&report, |report| {
@@ -210,7 +210,7 @@ async fn check(mut client: Client, output: Printer) -> Result<Exit, CliError> {
     Ok(exit(&report))
 }
 
-async fn frees(mut client: Client, args: FreesArgs, output: Printer) -> Result<Exit, CliError> {
+async fn frees(mut client: Client, args: FreesArgs, output: Printer) -> Result<Exit, ClientError> {
     let job = match &args.job {
         Some(job) => Some(find_job(&mut client, job).await?),
         None => None,
@@ -236,12 +236,12 @@ async fn frees(mut client: Client, args: FreesArgs, output: Printer) -> Result<E
     })
 }
 
-async fn salvage(mut client: Client, hash: &str, to: &Path, output: Printer) -> Result<Exit, CliError> {
+async fn salvage(mut client: Client, hash: &str, to: &Path, output: Printer) -> Result<Exit, ClientError> {
     let StorageReport { nodes, .. } = client.get(REPORT).await?;
     let listed = nodes.iter().flat_map(|node| &node.damaged).map(|it| it.id.as_str()).filter(|id| id.starts_with(hash));
     let found: std::collections::BTreeSet<&str> = listed.chain((hash.len() == 64).then_some(hash)).collect();
     let Some(id) = found.first().filter(|_| found.len() == 1) else {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             format!("this hash matches {}", counted(found.len(), "damaged file")),
             "copy one from fnode storage",
         ));
@@ -249,7 +249,7 @@ async fn salvage(mut client: Client, hash: &str, to: &Path, output: Printer) -> 
     let path = format!("/storage/damaged/{}", segment(id));
     let mut body = client.open(&path).await?.into_body();
     let unwritable =
-        |source| CliError::File { verb: "write", path: to.to_owned(), source, remedy: "choose another --to" };
+        |source| ClientError::File { verb: "write", path: to.to_owned(), source, remedy: "choose another --to" };
     let mut file = std::fs::File::create_new(to).map_err(unwritable)?;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| client.broken(format!("has sent only a part of the file: {error}")))?;

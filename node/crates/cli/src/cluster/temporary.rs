@@ -13,18 +13,18 @@ use crate::output::Printer;
 use crate::output::time::{length, now_unix_ms};
 use crate::settings::{Setting, SettingOrigin};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// The start of the name of a data directory that was made for a temporary node.
 pub const PREFIX: &str = "fnode-temporary-";
 
-pub(crate) async fn leave(home: &Setting<PathBuf>, args: &LeaveArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn leave(home: &Setting<PathBuf>, args: &LeaveArgs, output: Printer) -> Result<Exit, ClientError> {
     let dir = match (&home.origin, running().as_slice()) {
         (SettingOrigin::Default, [only]) => only.clone(),
         (SettingOrigin::Default, several @ [_, _, ..]) => {
             let dirs: Vec<String> = several.iter().map(|dir| dir.display().to_string()).collect();
             let remedy = format!("name one with --home: {}", dirs.join(", "));
-            return Err(CliError::usage("several temporary nodes run on this machine", remedy));
+            return Err(ClientError::usage("several temporary nodes run on this machine", remedy));
         }
         _ => home.value.clone(),
     };

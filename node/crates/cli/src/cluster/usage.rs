@@ -6,10 +6,10 @@ use comfy_table::Cell;
 use crate::args::UsageArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, query};
 
-pub(crate) async fn usage(mut client: Client, args: UsageArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn usage(mut client: Client, args: UsageArgs, output: Printer) -> Result<Exit, ClientError> {
     let UsageArgs { by, weeks, user, project } = args;
     let (user, project) = (user.unwrap_or_default(), project.unwrap_or_default());
     let pairs = [("by", by.join(",")), ("weeks", weeks.to_string()), ("user", user), ("project", project)];

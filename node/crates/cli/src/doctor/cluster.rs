@@ -7,10 +7,10 @@ use api::{Finding, Verdict};
 use local::home::Home;
 
 use crate::output::serde_text;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Says that the node of this data directory does not run, or that its cluster rejects it.
-pub(crate) fn daemon(home: &Path, info: Result<&NodeInfo, &CliError>) -> Option<Finding> {
+pub(crate) fn daemon(home: &Path, info: Result<&NodeInfo, &ClientError>) -> Option<Finding> {
     let (verdict, text, remedy) = match info {
         Ok(info) => {
             let (text, remedy) = info.rejected.as_ref()?.split_once("; ")?;
@@ -32,8 +32,8 @@ pub(crate) fn daemon(home: &Path, info: Result<&NodeInfo, &CliError>) -> Option<
 }
 
 /// Whether a daemon is there, although a request has failed.
-pub(crate) fn is_from_daemon(error: &CliError) -> bool {
-    matches!(error, CliError::Refused(_) | CliError::Broken { .. })
+pub(crate) fn is_from_daemon(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(_) | ClientError::Broken { .. })
 }
 
 /// How many of the other nodes this one reaches, and then the problem of each node.

@@ -22,9 +22,9 @@ use crate::output::{Printer, say, write_out};
 use api::error::ErrorCode;
 use api::http::{ATTEMPT_HEADER, OFFSET_HEADER};
 use api::job::{AttemptInfo, JobDetails, JobLine, JobStatus};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
-use client::submit::active_environment::explain_missing;
+use client::submit::missing_module::explain_missing;
 use client::{Client, query, segment};
 
 /// Maximum time to wait for the daemon. It is enough for an upgrade by hand.
@@ -55,7 +55,7 @@ struct LogLine<'a> {
 }
 
 /// A function that is called once, before the first output of a job.
-pub(crate) type Begun<'a> = &'a mut dyn FnMut() -> Result<(), CliError>;
+pub(crate) type Begun<'a> = &'a mut dyn FnMut() -> Result<(), ClientError>;
 
 /// A job that was followed to its end.
 pub struct Followed {
@@ -86,7 +86,7 @@ struct LogPosition {
 pub(crate) struct EventLines(Incoming);
 
 impl EventLines {
-    pub(crate) async fn open(mut client: Client) -> Result<Self, CliError> {
+    pub(crate) async fn open(mut client: Client) -> Result<Self, ClientError> {
         let response = client.open("/events").await?;
         Ok(Self(response.into_body()))
     }
@@ -103,7 +103,7 @@ impl EventLines {
     }
 }
 
-pub async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -> Result<Exit, CliError> {
+pub async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -> Result<Exit, ClientError> {
     let start = LogStart {
         tail: args.tail.unwrap_or(0),
         since_unix_ms: args.since.unwrap_or(0),
@@ -172,7 +172,7 @@ async fn print_earlier_logs(
     job: &JobDetails,
     start: &LogStart,
     output: Printer,
-) -> Result<(), CliError> {
+) -> Result<(), ClientError> {
     let last = || job.attempts.iter().rposition(|attempt| !attempt.is_superseded);
     let running = || job.attempts.iter().rposition(|it| it.started_unix_ms.is_some() && it.ending.is_none());
     let main = job.attempts.iter().position(|attempt| attempt.counts).or_else(running).or_else(last).unwrap_or(0);
@@ -182,7 +182,7 @@ async fn print_earlier_logs(
     {
         let (start, mut position) = (LogStart { attempt: attempt.id.clone(), ..start.clone() }, LogPosition::default());
         let rest = match print_log(client, &job.line.id, &start, &mut position, None, output).await {
-            Err(CliError::Refused(body)) => format!("; {}", body.message),
+            Err(ClientError::Refused(body)) => format!("; {}", body.message),
             Ok(false) => continue,
             Ok(true)
                 if attempt.log_bytes.is_none()
@@ -227,7 +227,7 @@ pub(crate) async fn follow_to_end(
     start: &LogStart,
     propagate: bool,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let Some(followed) = follow_to_record(&mut client, id, start, output, &mut || Ok(())).await? else {
         return Ok(Exit::Interrupted);
     };
@@ -249,7 +249,7 @@ pub async fn follow_to_record(
     start: &LogStart,
     output: Printer,
     begun: Begun<'_>,
-) -> Result<Option<Followed>, CliError> {
+) -> Result<Option<Followed>, ClientError> {
     match interruptible(follow(client, id, start, output, begun)).await {
         None => {
             detached(id);
@@ -275,7 +275,7 @@ pub(crate) async fn wait_to_end(
     limit: Option<(Duration, Exit)>,
     propagate: bool,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let deadline = limit.map(|(limit, _)| Instant::now() + limit);
     let mut exit = Exit::Done;
     for id in ids {
@@ -287,7 +287,7 @@ pub(crate) async fn wait_to_end(
             Err(error) => (id.clone(), Err(error)),
         };
         if ids.len() > 1
-            && let Err(error @ CliError::Refused(_)) = &waited
+            && let Err(error @ ClientError::Refused(_)) = &waited
         {
             say(&format!("fnode: {}", crate::error::message(error)));
             exit = if exit == Exit::Done { Exit::Failed } else { exit };
@@ -311,7 +311,7 @@ pub(crate) async fn wait_to_end(
 }
 
 /// Waits for the end of a job. `None` if the deadline passes first.
-pub async fn wait(client: &mut Client, id: &str, deadline: Option<Instant>) -> Result<Option<JobDetails>, CliError> {
+pub async fn wait(client: &mut Client, id: &str, deadline: Option<Instant>) -> Result<Option<JobDetails>, ClientError> {
     FetchLine.during(client.another(), id, wait_quietly(client, id, deadline)).await
 }
 
@@ -319,7 +319,7 @@ pub(crate) async fn wait_quietly(
     client: &mut Client,
     id: &str,
     deadline: Option<Instant>,
-) -> Result<Option<JobDetails>, CliError> {
+) -> Result<Option<JobDetails>, ClientError> {
     let mut is_explained = false;
     loop {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
@@ -351,7 +351,7 @@ pub(crate) async fn follow(
     start: &LogStart,
     output: Printer,
     begun: Begun<'_>,
-) -> Result<Followed, CliError> {
+) -> Result<Followed, ClientError> {
     let mut is_begun = false;
     let mut begin = || {
         if std::mem::replace(&mut is_begun, true) { Ok(()) } else { begun() }
@@ -365,7 +365,7 @@ async fn print_logs(
     mut start: LogStart,
     output: Printer,
     begin: Begun<'_>,
-) -> Result<Followed, CliError> {
+) -> Result<Followed, ClientError> {
     let mut position = LogPosition { notes: start.separates_notes.then(NoteFilter::default), ..LogPosition::default() };
     if start.tail > 0 && print_log(client, id, &start, &mut position, None, output).await? {
         start = LogStart { tail: 0, since_unix_ms: 0, ..start };
@@ -410,7 +410,7 @@ async fn print_log(
     position: &mut LogPosition,
     begun: Option<Begun<'_>>,
     output: Printer,
-) -> Result<bool, CliError> {
+) -> Result<bool, ClientError> {
     let number = |value: u64| if value == 0 { String::new() } else { value.to_string() };
     let attempt = if position.attempt.is_empty() { start.attempt.clone() } else { position.attempt.clone() };
     let parameters = query(&[
@@ -459,11 +459,16 @@ async fn print_log(
     Ok(true)
 }
 
-fn print_data(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), CliError> {
+fn print_data(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), ClientError> {
     position.streams.split(data).iter().try_for_each(|(stream, data)| print_stream(position, *stream, data, output))
 }
 
-fn print_stream(position: &mut LogPosition, stream: JobStream, data: &[u8], output: Printer) -> Result<(), CliError> {
+fn print_stream(
+    position: &mut LogPosition,
+    stream: JobStream,
+    data: &[u8],
+    output: Printer,
+) -> Result<(), ClientError> {
     let Some(last) = data.last() else { return Ok(()) };
     FetchLine::clear();
     position.is_line_open = *last != b'\n';
@@ -480,7 +485,7 @@ fn print_stream(position: &mut LogPosition, stream: JobStream, data: &[u8], outp
 }
 
 /// Prints the text as JSON. An incomplete character at the end is kept for the next part.
-fn print_part(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), CliError> {
+fn print_part(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), ClientError> {
     position.carried.extend_from_slice(data);
     let whole = match std::str::from_utf8(&position.carried) {
         Err(error) if error.error_len().is_none() => error.valid_up_to(),
@@ -496,13 +501,13 @@ fn print_part(position: &mut LogPosition, data: &[u8], output: Printer) -> Resul
 
 /// Whether the command can continue after the daemon has restarted or was overloaded. A daemon that starts or stops
 /// on a fixed port can look like another program. Each new connection checks it again.
-pub(crate) fn is_passing(error: &CliError) -> bool {
-    matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_) | CliError::Stranger { .. })
+pub(crate) fn is_passing(error: &ClientError) -> bool {
+    matches!(error, ClientError::Broken { .. } | ClientError::NoDaemon(_) | ClientError::Stranger { .. })
         || error.has_code(ErrorCode::ShuttingDown)
         || error.has_code(ErrorCode::Timeout)
 }
 
-async fn get_patiently(client: &mut Client, path: &str) -> Result<JobDetails, CliError> {
+async fn get_patiently(client: &mut Client, path: &str) -> Result<JobDetails, ClientError> {
     loop {
         match client.get(path).await {
             Err(error) if is_passing(&error) => reconnect(client, error).await?,
@@ -512,7 +517,7 @@ async fn get_patiently(client: &mut Client, path: &str) -> Result<JobDetails, Cl
 }
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.
-pub(crate) async fn reconnect(client: &mut Client, error: CliError) -> Result<(), CliError> {
+pub(crate) async fn reconnect(client: &mut Client, error: ClientError) -> Result<(), ClientError> {
     let (began, mut is_said) = (Instant::now(), false);
     loop {
         tokio::time::sleep(RECONNECT_EVERY).await;
@@ -576,7 +581,7 @@ mod tests {
 
     #[test]
     fn an_overloaded_node_does_not_end_a_wait() {
-        let refusal = |code| CliError::Refused(api::error::ErrorBody::new(code, "", ""));
+        let refusal = |code| ClientError::Refused(api::error::ErrorBody::new(code, "", ""));
         assert!(is_passing(&refusal(ErrorCode::Timeout)));
         assert!(!is_passing(&refusal(ErrorCode::NotFound)));
     }

@@ -18,7 +18,7 @@ use super::exit::Exit;
 use super::output::{Printer, say};
 use api::node::{AcceptingState, LabelRequest, NodeInfo, NodeStatus, PresenceState};
 use api::{Done, Invitation, InviteRequest};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::{Client, segment};
 use proto::model::capacity::NO_NAMESPACES_FACT;
 
@@ -53,11 +53,11 @@ struct Installer<'a> {
     remote_command: String,
 }
 
-pub(crate) async fn add(mut client: Client, args: &AddNodeArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn add(mut client: Client, args: &AddNodeArgs, output: Printer) -> Result<Exit, ClientError> {
     check_options(args)?;
     let me: NodeInfo = client.get("/node").await?;
     let path = format!("/proc/{}/exe", std::process::id());
-    let unreadable = |error| CliError::Start(format!("cannot read and hash this program: {}", plain(&error)));
+    let unreadable = |error| ClientError::Start(format!("cannot read and hash this program: {}", plain(&error)));
     let program = std::fs::read(&path).map_err(unreadable)?;
     let hashed = Command::new("sha256sum").arg(&path).output().await.map_err(unreadable)?;
     let words = [
@@ -94,8 +94,8 @@ fn summary(result: &HostResult) -> Option<String> {
 }
 
 /// Refuses wrong options of `fnode start` before any machine is contacted.
-fn check_options(args: &AddNodeArgs) -> Result<(), CliError> {
-    let refuse = |what: &str| Err(CliError::usage(what, "see fnode node add --help"));
+fn check_options(args: &AddNodeArgs) -> Result<(), ClientError> {
+    let refuse = |what: &str| Err(ClientError::usage(what, "see fnode node add --help"));
     let has = |flag| args.options.iter().any(|word| word.split('=').next() == Some(flag));
     if let Some(flag) = ["--home", "--join", "--detach", "-d", "--temporary"].into_iter().find(|flag| has(*flag)) {
         return refuse(&format!("{flag} cannot be passed to an added node"));
@@ -108,13 +108,13 @@ fn check_options(args: &AddNodeArgs) -> Result<(), CliError> {
         Err(error) => {
             let text = error.to_string();
             let line = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-            Err(CliError::usage(line, "after --, write options of fnode start"))
+            Err(ClientError::usage(line, "after --, write options of fnode start"))
         }
     }
 }
 
 impl Installer<'_> {
-    fn connect(&self, host: &str) -> Result<Child, CliError> {
+    fn connect(&self, host: &str) -> Result<Child, ClientError> {
         let mut ssh = Command::new("ssh");
         let args = self.args;
         for (flag, file) in [("-F", &args.ssh_config), ("-i", &args.identity)] {
@@ -125,10 +125,11 @@ impl Installer<'_> {
         let options = args.ssh_option.iter().map(String::as_str).chain(["ConnectTimeout=30", "ServerAliveInterval=15"]);
         ssh.args(options.flat_map(|option| ["-o", option])).args(["-T", "--", host, &self.remote_command]);
         let child = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        child.map_err(|error| CliError::Start(format!("cannot run ssh: {}; install OpenSSH's client", plain(&error))))
+        child
+            .map_err(|error| ClientError::Start(format!("cannot run ssh: {}; install OpenSSH's client", plain(&error))))
     }
 
-    async fn install(&mut self, result: &mut HostResult) -> Result<(), CliError> {
+    async fn install(&mut self, result: &mut HostResult) -> Result<(), ClientError> {
         let mut ssh = self.connect(&result.host)?;
         let mut errors = ssh.stderr.take().expect("it is piped");
         let mut said = Vec::new();
@@ -145,11 +146,11 @@ impl Installer<'_> {
         talked?;
         let said = String::from_utf8_lossy(&said);
         let last = said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("the connection ended early");
-        Err(CliError::Start(format!("{}; check that ssh gives you a POSIX shell there", last.trim())))
+        Err(ClientError::Start(format!("{}; check that ssh gives you a POSIX shell there", last.trim())))
     }
 
     /// Answers the reports of the script. Returning closes its standard input.
-    async fn talk(&mut self, ssh: &mut Child, result: &mut HostResult) -> Result<(), CliError> {
+    async fn talk(&mut self, ssh: &mut Child, result: &mut HostResult) -> Result<(), ClientError> {
         let mut input = ssh.stdin.take().expect("it is piped");
         let mut lines = BufReader::new(ssh.stdout.as_mut().expect("it is piped")).split(b'\n');
         while let Ok(Some(line)) = lines.next_segment().await {
@@ -161,7 +162,7 @@ impl Installer<'_> {
                 ("step", text) => say(&format!("{}: {text}", result.host)),
                 ("new", id) => (result.is_new, result.id) = (true, Some(id.to_owned())),
                 ("service", unit) => result.service = Some(unit.to_owned()),
-                ("error", text) => return Err(CliError::Start(text.trim().to_owned())),
+                ("error", text) => return Err(ClientError::Start(text.trim().to_owned())),
                 ("node", id) => {
                     let node = self.wait_for(id).await?;
                     if let Some(note) = crate::hosts::without_namespaces(std::slice::from_ref(&node)) {
@@ -183,7 +184,7 @@ impl Installer<'_> {
     }
 
     /// A failed write is no error here, because the script or ssh reports its cause.
-    async fn send_program(&mut self, host: &str, input: &mut ChildStdin) -> Result<(), CliError> {
+    async fn send_program(&mut self, host: &str, input: &mut ChildStdin) -> Result<(), ClientError> {
         let request = InviteRequest { ttl_s: TICKET_TTL_S, revoke: false };
         let invitation: Invitation = self.client.post("/invite", &request).await?;
         let _ = input.write_all(format!("{}\n", invitation.ticket).as_bytes()).await;
@@ -200,7 +201,7 @@ impl Installer<'_> {
         Ok(())
     }
 
-    async fn wait_for(&mut self, id: &str) -> Result<NodeStatus, CliError> {
+    async fn wait_for(&mut self, id: &str) -> Result<NodeStatus, ClientError> {
         let deadline = tokio::time::Instant::now() + self.args.timeout;
         loop {
             let is_late = tokio::time::Instant::now() >= deadline;
@@ -213,7 +214,9 @@ impl Installer<'_> {
                     return Ok(node);
                 }
                 _ if is_late => {
-                    return Err(CliError::Start("this node does not see the new one; check the firewall".to_owned()));
+                    return Err(ClientError::Start(
+                        "this node does not see the new one; check the firewall".to_owned(),
+                    ));
                 }
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }

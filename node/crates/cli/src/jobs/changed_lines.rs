@@ -11,7 +11,7 @@ use similar::TextDiff;
 
 use crate::error::message;
 use crate::output::Printer;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::clean;
 use client::report::counted;
 use client::{Client, segment};
@@ -38,7 +38,7 @@ pub(super) async fn text(
     files: [&[ComparedFile]; 2],
     is_complete: bool,
     output: Printer,
-) -> Result<String, CliError> {
+) -> Result<String, ClientError> {
     let mut by_name: BTreeMap<&str, FileVersions<'_>> = BTreeMap::new();
     for (side, files) in files.into_iter().enumerate() {
         for file in files {
@@ -51,7 +51,7 @@ pub(super) async fn text(
     let mut blocks = Vec::new();
     for (name, versions) in &changed[..count] {
         let (summary, lines) = match difference(client, *versions).await {
-            Err(error @ CliError::Refused(_)) if !is_complete => (message(&error), String::new()),
+            Err(error @ ClientError::Refused(_)) if !is_complete => (message(&error), String::new()),
             found => found?,
         };
         let head = output.paint(&clean(&format!("{name}: {summary}"), &[]), Color::Yellow);
@@ -69,7 +69,7 @@ fn is_same(versions: &FileVersions<'_>) -> bool {
 }
 
 /// What has happened to a file, and its lines in the unified format.
-async fn difference(client: &mut Client, [before, now]: FileVersions<'_>) -> Result<(String, String), CliError> {
+async fn difference(client: &mut Client, [before, now]: FileVersions<'_>) -> Result<(String, String), ClientError> {
     let verb = match (before, now) {
         (None, _) => "added",
         (_, None) => "removed",
@@ -109,7 +109,7 @@ fn is_notebook(file: &ComparedFile) -> bool {
 }
 
 /// The text of a file, which is empty if the file is missing. `None` if it is not text.
-async fn read(client: &mut Client, file: Option<&ComparedFile>) -> Result<Option<String>, CliError> {
+async fn read(client: &mut Client, file: Option<&ComparedFile>) -> Result<Option<String>, ClientError> {
     let Some(file) = file else { return Ok(Some(String::new())) };
     if !file.target.is_empty() {
         return Ok(Some(format!("link to {}\n", file.target)));

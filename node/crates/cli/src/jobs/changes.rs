@@ -13,7 +13,7 @@ use crate::error::message;
 use crate::output::time::{ago, now_unix_ms};
 use crate::output::tracking::shown;
 use crate::output::{Printer, say, screen, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
 /// Number of differences in a row of a table, and in the details of one experiment.
@@ -33,7 +33,7 @@ struct ChangedExperiment<'a> {
 }
 
 /// `None` if the node does not know the experiment.
-async fn read(client: &mut Client, id: &str) -> Result<Option<ExperimentChange>, CliError> {
+async fn read(client: &mut Client, id: &str) -> Result<Option<ExperimentChange>, ClientError> {
     match client.get(&format!("/experiments/{}/change", segment(id))).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => Ok(None),
         change => change.map(Some),
@@ -48,7 +48,7 @@ pub(crate) async fn read_or_warn(client: &mut Client, id: &str) -> Option<Experi
     })
 }
 
-pub(super) async fn print_list(client: &mut Client, lines: &[JobLine], output: Printer) -> Result<(), CliError> {
+pub(super) async fn print_list(client: &mut Client, lines: &[JobLine], output: Printer) -> Result<(), ClientError> {
     let mut jobs = Vec::new();
     for line in lines {
         let change = match line.array {

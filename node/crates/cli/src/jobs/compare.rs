@@ -12,7 +12,7 @@ use crate::exit::Exit;
 use crate::output::{Printer, say, screen, table_as_titled};
 use api::job::columns;
 use api::job::compare::{CompareKind, CompareRow, JobComparison};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::{find_job, find_work};
 use client::report::clean;
 use client::{Client, query};
@@ -30,7 +30,7 @@ const JOB_WIDTH: usize = 20;
 /// Hashes that only repeat what other rows say.
 const SUMS: [&str; 3] = ["bundle", "git_diff", "environment"];
 
-pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Printer) -> Result<Exit, ClientError> {
     let mut ids = Vec::new();
     for name in &args.jobs {
         ids.push(find_experiment(&mut client, name).await?);
@@ -57,7 +57,7 @@ pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Prin
 }
 
 /// The id of a job or a pipeline. A schedule stands for its newest run.
-async fn find_experiment(client: &mut Client, name: &str) -> Result<String, CliError> {
+async fn find_experiment(client: &mut Client, name: &str) -> Result<String, ClientError> {
     if name.parse::<proto::JobId>().is_ok() {
         return Ok(name.to_owned());
     }
@@ -68,10 +68,10 @@ async fn find_experiment(client: &mut Client, name: &str) -> Result<String, CliE
     }
 }
 
-async fn print_lines(client: &mut Client, comparison: &JobComparison, output: Printer) -> Result<Exit, CliError> {
+async fn print_lines(client: &mut Client, comparison: &JobComparison, output: Printer) -> Result<Exit, ClientError> {
     let Some((first, others)) = comparison.files.split_first() else {
         let remedy = "without --lines, everything else is compared";
-        return Err(CliError::usage("one of these jobs has no submitted files that you can read", remedy));
+        return Err(ClientError::usage("one of these jobs has no submitted files that you can read", remedy));
     };
     let (titles, mut blocks) = (titles(comparison), Vec::new());
     for (files, title) in others.iter().zip(&titles[1..]) {

@@ -20,7 +20,7 @@ use api::job::columns;
 use api::job::columns::{FIXED, FRACTION, WHOLE};
 use api::job::{JobLine, JobPage};
 use api::track::{MetricSeries, SeriesNames};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::{Client, query, segment};
 
@@ -29,7 +29,7 @@ const PAGE: u32 = 200;
 /// Number of points per request. This is the maximum.
 const POINTS: u32 = 5_000;
 
-pub(crate) async fn export(mut client: Client, mut args: ExportArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn export(mut client: Client, mut args: ExportArgs, output: Printer) -> Result<Exit, ClientError> {
     args.filter.of = args.filter.of.completed(&mut client).await?;
     let args = &args;
     let mut target = ExportTarget::open(&args.out)?;
@@ -48,7 +48,7 @@ pub(crate) async fn export(mut client: Client, mut args: ExportArgs, output: Pri
 }
 
 /// Says what was written to the file `out`. Prints nothing if the table itself went to standard output.
-pub(crate) fn print_exported(out: &Path, rows: u64, what: &str, output: Printer) -> Result<(), CliError> {
+pub(crate) fn print_exported(out: &Path, rows: u64, what: &str, output: Printer) -> Result<(), ClientError> {
     if out == Path::new("-") {
         return Ok(());
     }
@@ -66,7 +66,7 @@ pub(crate) fn print_exported(out: &Path, rows: u64, what: &str, output: Printer)
 pub(crate) struct ExportTarget(Option<tempfile::NamedTempFile>);
 
 impl ExportTarget {
-    pub(crate) fn open(out: &Path) -> Result<Self, CliError> {
+    pub(crate) fn open(out: &Path) -> Result<Self, ClientError> {
         if out == Path::new("-") {
             return Ok(Self(None));
         }
@@ -74,16 +74,16 @@ impl ExportTarget {
         tempfile::NamedTempFile::new_in(dir).map(|file| Self(Some(file))).map_err(|error| unwritable(out, error))
     }
 
-    pub(crate) fn writer(&mut self) -> Result<Box<dyn Write + Send>, CliError> {
+    pub(crate) fn writer(&mut self) -> Result<Box<dyn Write + Send>, ClientError> {
         let out: Box<dyn Write + Send> = match &self.0 {
             None if std::io::stdout().is_terminal() => Box::new(ForTerminal::new(std::io::stdout())),
             None => Box::new(std::io::stdout()),
-            Some(file) => Box::new(file.reopen().map_err(CliError::Output)?),
+            Some(file) => Box::new(file.reopen().map_err(ClientError::Output)?),
         };
         Ok(Box::new(BufWriter::with_capacity(1 << 16, out)))
     }
 
-    pub(crate) fn finish(&mut self, out: &Path) -> Result<(), CliError> {
+    pub(crate) fn finish(&mut self, out: &Path) -> Result<(), ClientError> {
         use std::os::unix::fs::PermissionsExt as _;
         let Some(file) = self.0.take() else { return Ok(()) };
         // Temporary files are only readable for their owner, but other users can normally read files that a user
@@ -97,8 +97,8 @@ impl ExportTarget {
     }
 }
 
-fn unwritable(out: &Path, source: std::io::Error) -> CliError {
-    CliError::File { verb: "write", path: out.to_owned(), source, remedy: "choose another file with --out FILE" }
+fn unwritable(out: &Path, source: std::io::Error) -> ClientError {
+    ClientError::File { verb: "write", path: out.to_owned(), source, remedy: "choose another file with --out FILE" }
 }
 
 /// Reads jobs with their records, page by page. An array is replaced by its jobs.
@@ -109,7 +109,7 @@ struct Pages<'a> {
 
 impl Pages<'_> {
     /// The next jobs. Empty if there are no more.
-    async fn next(&mut self, client: &mut Client) -> Result<Vec<JobLine>, CliError> {
+    async fn next(&mut self, client: &mut Client) -> Result<Vec<JobLine>, ClientError> {
         let Some(after) = self.next.take() else { return Ok(Vec::new()) };
         let mut pairs = filter_pairs(self.filter);
         pairs.extend([("record", "1".to_owned()), ("limit", PAGE.to_string()), ("after", after)]);
@@ -123,7 +123,7 @@ impl Pages<'_> {
         if jobs.is_empty() && self.next.is_some() { Box::pin(self.next(client)).await } else { Ok(jobs) }
     }
 
-    async fn members(&self, client: &mut Client, id: &str) -> Result<Vec<JobLine>, CliError> {
+    async fn members(&self, client: &mut Client, id: &str) -> Result<Vec<JobLine>, ClientError> {
         let all = if self.filter.all { "true" } else { "" };
         let filters = [("state", self.filter.state.as_deref().unwrap_or_default()), ("record", "1"), ("all", all)];
         let members = client.all_jobs(&format!("/jobs/{}/members", segment(id)), &filters).await?;
@@ -138,7 +138,7 @@ impl Pages<'_> {
 }
 
 /// Writes a row for each job. Returns the number of rows.
-async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<u64, CliError> {
+async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<u64, ClientError> {
     let mut spool = Spool::new(job_columns())?;
     let mut pages = Pages { filter: &args.filter, next: Some(String::new()) };
     loop {
@@ -166,12 +166,12 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(crate) fn new(fixed: Vec<SheetColumn>) -> Result<Self, CliError> {
-        let file = tempfile::tempfile().map_err(CliError::Output)?;
+    pub(crate) fn new(fixed: Vec<SheetColumn>) -> Result<Self, ClientError> {
+        let file = tempfile::tempfile().map_err(ClientError::Output)?;
         Ok(Self { file: BufWriter::new(file), fixed, kinds: BTreeMap::new(), rows: 0 })
     }
 
-    pub(crate) fn push(&mut self, row: Vec<(String, Value)>) -> Result<(), CliError> {
+    pub(crate) fn push(&mut self, row: Vec<(String, Value)>) -> Result<(), ClientError> {
         let is_fixed = |name: &String| self.fixed.iter().any(|column| column.name == *name);
         for (name, value) in row.iter().filter(|(name, value)| !is_fixed(name) && !value.is_null()) {
             let kind = ColumnKind::of(value);
@@ -179,21 +179,21 @@ impl Spool {
             *known = known.join(kind);
         }
         let row: Map<String, Value> = row.into_iter().collect();
-        serde_json::to_writer(&mut self.file, &row).map_err(|error| CliError::Output(error.into()))?;
-        self.file.write_all(b"\n").map_err(CliError::Output)?;
+        serde_json::to_writer(&mut self.file, &row).map_err(|error| ClientError::Output(error.into()))?;
+        self.file.write_all(b"\n").map_err(ClientError::Output)?;
         self.rows += 1;
         Ok(())
     }
 
-    pub(crate) fn write(self, format: ExportFormat, out: Box<dyn Write + Send>) -> Result<u64, CliError> {
-        let mut file = self.file.into_inner().map_err(|error| CliError::Output(error.into_error()))?;
-        file.rewind().map_err(CliError::Output)?;
+    pub(crate) fn write(self, format: ExportFormat, out: Box<dyn Write + Send>) -> Result<u64, ClientError> {
+        let mut file = self.file.into_inner().map_err(|error| ClientError::Output(error.into_error()))?;
+        file.rewind().map_err(ClientError::Output)?;
         let logged = self.kinds.into_iter().map(|(name, kind)| SheetColumn { name, kind });
         let columns: Vec<SheetColumn> = self.fixed.into_iter().chain(logged).collect();
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
         let mut sheet = Sheet::new(format, columns, out)?;
         for line in BufReader::new(file).lines() {
-            let line = line.map_err(CliError::Output)?;
+            let line = line.map_err(ClientError::Output)?;
             let mut row: Map<String, Value> = serde_json::from_str(&line).unwrap_or_default();
             sheet.push(names.iter().map(|name| row.remove(name).unwrap_or_default()).collect())?;
         }
@@ -216,7 +216,7 @@ fn fixed_kind(name: &str) -> ColumnKind {
 }
 
 /// Writes a row for each point. Returns the number of rows, and the number of metrics that could not be read.
-async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<(u64, u64), CliError> {
+async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<(u64, u64), ClientError> {
     let kinds = [
         ("job", ColumnKind::Text),
         ("key", ColumnKind::Text),
@@ -257,7 +257,7 @@ async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Sen
 }
 
 /// Names of the metrics of a job. They are in the record of the job unless there are too many.
-async fn series_names(client: &mut Client, job: &JobLine) -> Result<Vec<String>, CliError> {
+async fn series_names(client: &mut Client, job: &JobLine) -> Result<Vec<String>, ClientError> {
     if job.tracking.more_metrics == 0 {
         return Ok(job.tracking.metrics.keys().chain(job.tracking.system.keys()).cloned().collect());
     }
@@ -282,7 +282,7 @@ fn value_and_text(value: Value) -> (Value, Value) {
     }
 }
 
-async fn one_series(client: &mut Client, job: &str, key: &str, sheet: &mut Sheet) -> Result<u64, CliError> {
+async fn one_series(client: &mut Client, job: &str, key: &str, sheet: &mut Sheet) -> Result<u64, ClientError> {
     let mut after = 0;
     loop {
         let pairs = [("every", "1".to_owned()), ("points", POINTS.to_string()), ("after", after.to_string())];

@@ -18,7 +18,7 @@ use crate::output::{Printer, say};
 use api::blob::{OutputFile, Outputs};
 use api::error::{ErrorBody, ErrorCode};
 use api::job::JobDetails;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::merge::Merge;
 use client::fetch::place::{Aside, check_free, file_error};
 use client::fetch::{Got, WantedFiles, apply_changes, changes, copy, fetch_to_node, outputs};
@@ -36,7 +36,7 @@ fn wanted_files(args: &GetArgs) -> WantedFiles<'_> {
     }
 }
 
-pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let JobPaths { paths, from } = typed_paths::resolve(&mut client, &id, &args.paths).await?;
     // `--to .` puts each file where the job has written it.
@@ -59,7 +59,7 @@ pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> 
 }
 
 /// `None` if the attempt has ended meanwhile. Nothing is kept then, so that files of two states are not mixed.
-async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, CliError> {
+async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, ClientError> {
     if args.submitted {
         return get_submitted(client, id, args, is_quiet).await.map(Some);
     }
@@ -117,12 +117,12 @@ fn is_result_of_call(path: &str) -> bool {
 }
 
 /// Refuses a path at which the job has only submitted files. They may be the results of an earlier job.
-fn check_written(listed: &JobFiles, args: &GetArgs) -> Result<(), CliError> {
+fn check_written(listed: &JobFiles, args: &GetArgs) -> Result<(), ClientError> {
     for path in &args.paths {
         if !listed.files.iter().any(|entry| is_below(&entry.file, path)) {
             let (job, yet) = (&listed.job, if listed.attempt.is_some() { " yet" } else { "" });
             let hint = "for the files that it was submitted with, add --submitted";
-            return Err(CliError::Refused(ErrorBody::not_found(
+            return Err(ClientError::Refused(ErrorBody::not_found(
                 format!("job {job} has not written {path}{yet}"),
                 hint,
             )));
@@ -136,11 +136,14 @@ fn is_below(file: &OutputFile, path: &str) -> bool {
     Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
 }
 
-async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
+async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Got, ClientError> {
     destination(id, args)?;
     let mut sent = outputs(client, id, wanted_files(args), is_quiet).await?;
     if let Some(path) = args.paths.iter().find(|path| !sent.files.iter().any(|file| is_below(file, path))) {
-        return Err(CliError::usage(format!("job {id} was submitted without {path}"), "name no PATH to get all files"));
+        return Err(ClientError::usage(
+            format!("job {id} was submitted without {path}"),
+            "name no PATH to get all files",
+        ));
     }
     let is_wanted = |file: &OutputFile| args.paths.is_empty() || args.paths.iter().any(|path| is_below(file, path));
     sent.files.retain(is_wanted);
@@ -152,7 +155,7 @@ async fn get_stored(
     mut outputs: Outputs,
     args: &GetArgs,
     is_quiet: bool,
-) -> Result<Got, CliError> {
+) -> Result<Got, ClientError> {
     let dest = destination(&outputs.job, args)?;
     let modes = Modes::of(client, &outputs, args).await?;
     outputs.files.retain(|file| !is_metadata_file(&file.path));
@@ -171,7 +174,7 @@ async fn deliver<'a>(
     mut aside: Aside,
     paths: impl Iterator<Item = &'a str>,
     args: &GetArgs,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, ClientError> {
     let (dest, mut conflicts) = (destination(id, args)?, Vec::new());
     if args.to.is_none() {
         fs::write(aside.files().join(FETCHED_MARK), "").map_err(|error| file_error(&dest, error))?;
@@ -186,7 +189,7 @@ async fn deliver<'a>(
 }
 
 /// `None` unless all changes of the job are wanted in the directory that was submitted.
-async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Option<Merge>, CliError> {
+async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Option<Merge>, ClientError> {
     let wants_changes = args.paths.is_empty() && !args.whole && args.attempt.is_none();
     let dest = args.to.as_deref().filter(|dest| wants_changes && dest.is_dir() && check_free(dest).is_err());
     let Some(full) = dest.and_then(|dest| dest.canonicalize().ok()) else { return Ok(None) };
@@ -208,7 +211,7 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
         return Ok(None);
     }
     if !job.line.state.is_final() {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             format!("job {id} has not ended"),
             "wait for it, name a PATH, or choose a new directory with --to",
         ));
@@ -216,7 +219,7 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
     Ok(Some(merge))
 }
 
-fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
+fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, ClientError> {
     let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(job.replace('/', ".")));
     if args.paths.is_empty() || !dest.is_dir() {
         check_free(&dest)?;

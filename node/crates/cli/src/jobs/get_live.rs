@@ -13,7 +13,7 @@ use indicatif::ProgressBar;
 
 use super::job_files::JobFiles;
 use crate::output::say;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::place::{Aside, create, make_room};
 use client::report::bar;
 use client::{Client, query, segment};
@@ -46,7 +46,7 @@ pub(crate) async fn copy(
     attempt: &str,
     dest: &Path,
     is_quiet: bool,
-) -> Result<Option<LiveCopy>, CliError> {
+) -> Result<Option<LiveCopy>, ClientError> {
     let all = || listed.files.iter().map(|entry| &entry.file);
     let others = all().filter(|file| file.kind != OutputKind::File).count();
     let copy = RefCell::new(LiveCopy { aside: Aside::new(dest)?, files: others, total_bytes: 0 });
@@ -61,7 +61,7 @@ pub(crate) async fn copy(
             let route = format!("/jobs/{}/directory/{}{query}", segment(&listed.job), segment(&file.path));
             copy_file(&mut client, &route, file, &copy, &bar).await?;
         }
-        Ok::<_, CliError>(())
+        Ok::<_, ClientError>(())
     };
     let copied = futures::future::try_join_all((0..FETCHED_AT_ONCE).map(|_| work())).await;
     bar.finish_and_clear();
@@ -81,7 +81,7 @@ async fn copy_file(
     file: &OutputFile,
     copy: &RefCell<LiveCopy>,
     bar: &ProgressBar,
-) -> Result<(), CliError> {
+) -> Result<(), ClientError> {
     let root = copy.borrow().aside.files();
     // A file that has become smaller is probably being saved again. Only the last try accepts it.
     let mut transfer = download(client, route, file, file.size_bytes, &root, bar).await;
@@ -124,7 +124,7 @@ async fn download(
     bytes_min: u64,
     root: &Path,
     bar: &ProgressBar,
-) -> Result<Transfer, CliError> {
+) -> Result<Transfer, ClientError> {
     let mut body = match client.open(route).await {
         Err(error) if error.has_code(ErrorCode::Busy) => return Ok(Transfer::Interrupted),
         response => response?.into_body(),

@@ -13,7 +13,7 @@ use crate::output::time::length;
 use crate::output::{Printer, table};
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{JobDetails, JobLine, JobStatus};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::{Client, segment};
 
@@ -68,12 +68,12 @@ struct Numbered<'a> {
     needs: Vec<usize>,
 }
 
-pub(crate) async fn graph(mut client: Client, args: &GraphArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn graph(mut client: Client, args: &GraphArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let none = || {
         let message = format!("job {} has no stages", job.line.id);
-        CliError::Refused(ErrorBody::new(ErrorCode::NotFound, message, "see fnode job show"))
+        ClientError::Refused(ErrorBody::new(ErrorCode::NotFound, message, "see fnode job show"))
     };
     if !job.artifacts.iter().any(|artifact| artifact.key == ARTIFACT) {
         return Err(none());
@@ -92,7 +92,7 @@ pub(crate) async fn graph(mut client: Client, args: &GraphArgs, output: Printer)
 }
 
 /// The newest part of the job for each stage, by the uuid of the stage. The name of a part is `FUNCTION UUID/RUN`.
-async fn parts_of(client: &mut Client, job: &str) -> Result<BTreeMap<String, JobLine>, CliError> {
+async fn parts_of(client: &mut Client, job: &str) -> Result<BTreeMap<String, JobLine>, ClientError> {
     let mut parts = BTreeMap::new();
     for part in client.all_jobs("/jobs", &[("parent", job), ("all", "true")]).await? {
         let uuid = part.name.rsplit_once(' ').and_then(|(_, stage)| stage.split('/').next()).unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::args::FilesArgs;
 use crate::exit::Exit;
 use crate::output::time::{ago, now_unix_ms};
 use crate::output::{Printer, say, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::report::counted;
 use client::{Client, query, segment};
@@ -31,7 +31,7 @@ pub(crate) struct JobFiles {
     pub(crate) files: Vec<DirectoryEntry>,
 }
 
-pub(crate) async fn files(mut client: Client, args: &FilesArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn files(mut client: Client, args: &FilesArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let paths = super::typed_paths::resolve(&mut client, &id, &args.paths).await?.paths;
     let listed = list(&mut client, &id, &paths, args.changed).await?;
@@ -68,7 +68,7 @@ pub(crate) async fn list(
     job: &str,
     paths: &[String],
     is_changed_only: bool,
-) -> Result<JobFiles, CliError> {
+) -> Result<JobFiles, ClientError> {
     for _ in 0..RESTARTS_MAX {
         let mut pages = Vec::new();
         for path in paths.iter().map(String::as_str).chain(paths.is_empty().then_some("")) {
@@ -92,7 +92,7 @@ pub(crate) async fn list(
     Err(restarts_too_often(job))
 }
 
-pub(crate) fn restarts_too_often(job: &str) -> CliError {
+pub(crate) fn restarts_too_often(job: &str) -> ClientError {
     let message = format!("job {job} starts again faster than its files can be read");
-    CliError::Refused(ErrorBody::new(ErrorCode::Conflict, message, "repeat the command after its end"))
+    ClientError::Refused(ErrorBody::new(ErrorCode::Conflict, message, "repeat the command after its end"))
 }

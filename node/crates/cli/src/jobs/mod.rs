@@ -34,7 +34,7 @@ use api::job::{
 };
 use api::submit::EditRequest;
 use api::track::ScriptError;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::{find_job, find_work};
 use client::report::clean;
 use client::report::counted;
@@ -47,7 +47,7 @@ const COMMAND_MAX: usize = 40;
 /// Maximum number of characters of a variable, label or tag in `job show`. `--json` has all of them.
 const VALUE_MAX: usize = 200;
 
-pub(crate) async fn list(mut client: Client, mut args: ListArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn list(mut client: Client, mut args: ListArgs, output: Printer) -> Result<Exit, ClientError> {
     let names_nothing = args.filter.of.project.is_none() && args.filter.node.is_none();
     let is_whole_list = args.array.is_none() && args.parent.is_none();
     if is_whole_list {
@@ -303,7 +303,7 @@ fn cut(text: &str, max: usize) -> String {
     text.chars().take(max - 1).chain(['…']).collect()
 }
 
-pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     if output.is_json() {
@@ -534,7 +534,7 @@ fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String 
     format!("{} on {}: {how}{duration}{used}{memory}{ranks}", attempt.id, attempt.node.name)
 }
 
-pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let explanation: JobExplanation = client.get(&format!("/jobs/{}/explanation", segment(&id))).await?;
     output.finish(&explanation, explanation_text)
@@ -567,16 +567,16 @@ fn explanation_text(explanation: &JobExplanation) -> String {
     text
 }
 
-pub(crate) async fn stop(client: Client, args: &StopArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn stop(client: Client, args: &StopArgs, output: Printer) -> Result<Exit, ClientError> {
     change_each(client, &args.jobs, (Method::POST, "stop"), &(), output).await
 }
 
-pub(crate) async fn hold(client: Client, args: &StopArgs, on_hold: bool, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn hold(client: Client, args: &StopArgs, on_hold: bool, output: Printer) -> Result<Exit, ClientError> {
     let request = EditRequest { on_hold: Some(on_hold), ..EditRequest::default() };
     change_each(client, &args.jobs, (Method::PATCH, "scheduling"), &request, output).await
 }
 
-pub(crate) async fn edit(client: Client, args: EditArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn edit(client: Client, args: EditArgs, output: Printer) -> Result<Exit, ClientError> {
     let EditArgs { job, name, project, params, priority, timeout, array_limit, resources } = args;
     if name.is_some() || project.is_some() || !params.is_empty() {
         let request = MarkRequest { name, project, params: params.into_iter().collect(), ..MarkRequest::default() };
@@ -592,7 +592,7 @@ pub(crate) async fn change_each(
     (method, route): (Method, &str),
     request: &impl serde::Serialize,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     crate::several::each(jobs, output, async |job, output| {
         print_done(
             &client.json(method.clone(), &format!("/jobs/{}/{route}", segment(job)), Some(request)).await?,
@@ -607,7 +607,7 @@ pub(crate) async fn mark(
     args: &MarkArgs,
     request: impl Fn(bool) -> MarkRequest,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     change_each(client, &args.jobs, (Method::PATCH, "marks"), &request(!args.undo), output).await
 }
 
@@ -615,7 +615,7 @@ pub(crate) async fn delete(
     mut client: Client,
     args: &crate::args::DeleteArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let path = format!("/jobs/{}", segment(&id));
     if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
@@ -623,13 +623,13 @@ pub(crate) async fn delete(
         if let Some(kept) = jobs.first()
             && !crate::output::question::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
         {
-            return Err(CliError::usage("nothing was deleted", "answer y, or use --yes"));
+            return Err(ClientError::usage("nothing was deleted", "answer y, or use --yes"));
         }
     }
     print_done(&client.delete(&path).await?, output)
 }
 
-pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = MarkRequest {
         tags: args.tags.into_iter().collect(),
         untag: args.remove.into_iter().collect(),
@@ -638,7 +638,7 @@ pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Resul
     change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
 }
 
-pub(crate) async fn note(client: Client, args: NoteArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn note(client: Client, args: NoteArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = MarkRequest { note: Some(args.text), ..MarkRequest::default() };
     change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
 }

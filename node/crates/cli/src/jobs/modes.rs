@@ -14,7 +14,7 @@ use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
 use proto::model::blob::os_path;
 
 use crate::args::GetArgs;
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
 /// A directory inherits this bit from its parent, and keeps it.
@@ -26,7 +26,7 @@ pub(crate) struct Modes(BTreeMap<String, u32>);
 
 impl Modes {
     /// Empty if no file has unusual permissions.
-    pub(super) async fn of(client: &mut Client, outputs: &Outputs, args: &GetArgs) -> Result<Self, CliError> {
+    pub(super) async fn of(client: &mut Client, outputs: &Outputs, args: &GetArgs) -> Result<Self, ClientError> {
         let (job, mut all) = (segment(&outputs.job), Self::default());
         if args.submitted || args.whole || !args.paths.is_empty() {
             all = Self::of_private_files(client, &format!("/jobs/{job}/bundle/{PRIVATE_FILE}")).await?;
@@ -40,7 +40,7 @@ impl Modes {
     }
 
     /// The modes in the list of private files at `route`. Only their user gets it.
-    pub(crate) async fn of_private_files(client: &mut Client, route: &str) -> Result<Self, CliError> {
+    pub(crate) async fn of_private_files(client: &mut Client, route: &str) -> Result<Self, ClientError> {
         match client.get_bytes(route).await {
             Ok(text) => Ok(Self(serde_json::from_slice::<PrivateFiles>(&text).unwrap_or_default().modes)),
             // The outputs may outlive the submitted files.
@@ -51,7 +51,7 @@ impl Modes {
         }
     }
 
-    async fn of_results(client: &mut Client, outputs: &Outputs, args: &GetArgs) -> Result<Self, CliError> {
+    async fn of_results(client: &mut Client, outputs: &Outputs, args: &GetArgs) -> Result<Self, ClientError> {
         let route = match outputs.files.iter().find(|file| file.path == MODES_FILE) {
             Some(file) => format!("/blobs/{}", segment(&file.content)),
             // The list of one attempt is complete. That of the job leaves the file out.

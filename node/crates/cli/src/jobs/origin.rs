@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::output::lineage::{code_text, links_text};
 use crate::output::time::date;
 use crate::output::{Printer, fields, say};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::{Client, query};
 
@@ -21,7 +21,7 @@ pub(crate) async fn origin(
     file: &Path,
     project: Option<String>,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let project = project.map_or_else(client::project::here, Ok)?;
     let job = client::fetch::record::fetched_from(file).unwrap_or_default();
@@ -37,7 +37,7 @@ pub(crate) async fn origin(
     if !chain.other_projects.is_empty() {
         let message = format!("no job of project {project} has written the content of {}", file.display());
         let hint = format!("search with --project {}", chain.other_projects.join(" or --project "));
-        return Err(CliError::Refused(ErrorBody::not_found(message, hint)));
+        return Err(ClientError::Refused(ErrorBody::not_found(message, hint)));
     }
     if chain.writers.is_empty() {
         let hint = match chain.is_incomplete {
@@ -45,21 +45,22 @@ pub(crate) async fn origin(
             false => "it may have been changed since, or its job still runs or was deleted",
         };
         let message = format!("no job that you can read has written the content of {}", file.display());
-        return Err(CliError::Refused(ErrorBody::not_found(message, hint)));
+        return Err(ClientError::Refused(ErrorBody::not_found(message, hint)));
     }
     output.finish(&chain, text)
 }
 
-fn hash(file: &Path) -> Result<String, CliError> {
-    let unreadable = |source| CliError::File { verb: "read", path: file.to_owned(), source, remedy: "check the path" };
+fn hash(file: &Path) -> Result<String, ClientError> {
+    let unreadable =
+        |source| ClientError::File { verb: "read", path: file.to_owned(), source, remedy: "check the path" };
     let meta = file.metadata().map_err(unreadable)?;
     if meta.is_dir() {
-        return Err(CliError::usage(format!("{} is a directory", file.display()), "name a file in it"));
+        return Err(ClientError::usage(format!("{} is a directory", file.display()), "name a file in it"));
     }
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(File::open(file).map_err(unreadable)?).map_err(unreadable)?;
     if hasher.count() == 0 {
-        return Err(CliError::usage(format!("{} is empty", file.display()), "name a file with content"));
+        return Err(ClientError::usage(format!("{} is empty", file.display()), "name a file with content"));
     }
     Ok(hasher.finalize().to_hex().to_string())
 }

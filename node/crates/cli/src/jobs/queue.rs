@@ -11,14 +11,14 @@ use crate::args::QueueArgs;
 use crate::exit::Exit;
 use crate::output::time::{ago, date, length};
 use crate::output::{ColumnRank, Printer, ranked_table, screen};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::{Client, query};
 
 /// Maximum number of nodes that one line names.
 const NODES_MAX: usize = 3;
 
-pub(crate) async fn queue(mut client: Client, args: QueueArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn queue(mut client: Client, args: QueueArgs, output: Printer) -> Result<Exit, ClientError> {
     let of = args.of.completed(&mut client).await?;
     let is_filtered = of.user.is_some() || of.project.is_some();
     let pairs = [

@@ -11,7 +11,7 @@ use api::job::JobDetails;
 use api::record::CheckoutInfo;
 use api::runtime_info::RuntimeInfo;
 use client::directory::large_diff::LEFT_OUT;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::{Client, segment};
 
@@ -20,7 +20,7 @@ const COMMIT_SHOWN: usize = 12;
 /// Number of files that a message names.
 const NAMED_MAX: usize = 5;
 
-pub(crate) async fn diff(mut client: Client, job: &str, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn diff(mut client: Client, job: &str, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, job).await?;
     let bytes = client.get_bytes(&format!("/jobs/{}/diff", segment(&id))).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;

@@ -7,18 +7,19 @@ use crate::output::time::date;
 use crate::output::{Printer, fields, say};
 use api::job::JobDetails;
 use api::submit::{RerunRequest, SubmitResponse, check_takes_arguments};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::submit::changes;
 use client::submit::prepare::WorkKind;
 use client::{Client, segment};
 
-pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_job(&mut client, &args.job).await?;
     let earlier: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let mut request = RerunRequest { resume: args.resume, failed: args.failed, ..RerunRequest::default() };
     if args.command.first().is_some_and(|first| first.starts_with('-') || first.contains('=')) {
-        check_takes_arguments(&earlier.line.command, "write the whole command after --").map_err(CliError::Refused)?;
+        check_takes_arguments(&earlier.line.command, "write the whole command after --")
+            .map_err(ClientError::Refused)?;
         request.arguments.clone_from(&args.command);
     } else if !args.command.is_empty() {
         request.command = Some(args.command.clone());

@@ -5,7 +5,7 @@ use std::path::Path;
 use api::directory::DirectoryPage;
 use api::error::ErrorCode;
 use client::directory::top::SentDirectory;
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, query, segment};
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct JobPaths {
 
 /// From `scripts`, `model.pt` means `scripts/model.pt`. If the job has nothing there, a path counts as the list of its files
 /// shows it, which also has artifacts and `checkpoint/`.
-pub(crate) async fn resolve(client: &mut Client, job: &str, typed: &[String]) -> Result<JobPaths, CliError> {
+pub(crate) async fn resolve(client: &mut Client, job: &str, typed: &[String]) -> Result<JobPaths, ClientError> {
     let mut found = JobPaths { paths: typed.to_vec(), from: None };
     if typed.is_empty() || SentDirectory::choose(None, Path::new("."))?.start.is_empty() {
         return Ok(found);

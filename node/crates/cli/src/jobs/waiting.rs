@@ -8,12 +8,12 @@ use crate::exit::Exit;
 use crate::follow::{interruptible, wait_quietly, wait_to_end};
 use crate::output::{Printer, say};
 use api::job::JobDetails;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::report::clean;
 use client::{Client, segment};
 
-pub(crate) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, ClientError> {
     let late = Exit::Job(args.timeout_code);
     if !args.any {
         return wait_to_end(client, &args.jobs, args.timeout.map(|limit| (limit, late)), args.propagate, output).await;
@@ -37,7 +37,7 @@ async fn first_to_end(
     client: &mut Client,
     names: &[String],
     deadline: Option<Instant>,
-) -> Result<Option<JobDetails>, CliError> {
+) -> Result<Option<JobDetails>, ClientError> {
     let mut jobs = Vec::new();
     for name in names {
         let id = find_job(client, name).await?;

@@ -8,13 +8,13 @@ use crate::args::{BookingArgs, BookingCommand};
 use crate::exit::Exit;
 use crate::output::time::now_unix_ms;
 use crate::output::{Printer, print_done, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
 /// Maximum number of jobs in the way that are named for each booking.
 const NAMED_MAX: usize = 20;
 
-pub(crate) async fn booking(mut client: Client, command: BookingCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn booking(mut client: Client, command: BookingCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         BookingCommand::Add(args) => {
             let clock = clock(args.timezone.as_deref(), args.from.is_some() || args.until.is_some())?;
@@ -48,21 +48,21 @@ fn own_zone() -> String {
 }
 
 /// Times can be shown in UTC if the zone of this machine is unknown, but typed times would get a wrong meaning.
-fn clock(given: Option<&str>, reads_times: bool) -> Result<WallClock, CliError> {
+fn clock(given: Option<&str>, reads_times: bool) -> Result<WallClock, ClientError> {
     match given.map_or_else(|| WallClock::new(&own_zone()), WallClock::new) {
         Ok(clock) => Ok(clock),
         Err(_) if given.is_none() && !reads_times => clock(Some("UTC"), false),
-        Err(error) => Err(CliError::usage(error.to_string(), "give --timezone a name such as Europe/Berlin or UTC")),
+        Err(error) => Err(ClientError::usage(error.to_string(), "give --timezone a name such as Europe/Berlin or UTC")),
     }
 }
 
-fn request(args: BookingArgs, clock: &WallClock) -> Result<BookingRequest, CliError> {
+fn request(args: BookingArgs, clock: &WallClock) -> Result<BookingRequest, ClientError> {
     let now = now_unix_ms();
     let time = |option: &str, text: Option<&str>, whole_day| {
         let parse = |text| {
             clock.parse(text, now, whole_day).map_err(|why| {
                 let (cause, remedy) = why.split_once("; ").unwrap_or((why.as_str(), ""));
-                CliError::usage(format!("{option} {text:?}: {cause}"), remedy)
+                ClientError::usage(format!("{option} {text:?}: {cause}"), remedy)
             })
         };
         text.map(parse).transpose()

@@ -11,7 +11,7 @@ use crate::exit::Exit;
 use crate::jobs::change_each;
 use crate::output::{Printer, fields, print_done, say};
 use crate::values::seconds_text;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::clean;
 use client::{Client, query, segment};
 
@@ -21,7 +21,7 @@ impl From<ResourceArgs> for EditRequest {
     }
 }
 
-pub(crate) async fn policy(mut client: Client, command: PolicyCommand, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn policy(mut client: Client, command: PolicyCommand, output: Printer) -> Result<Exit, ClientError> {
     let PolicyCommand::Set(args) = command else {
         return output.finish(&client.get("/queue-policy").await?, |policy: &QueuePolicy| {
             fields(&[
@@ -39,21 +39,21 @@ pub(crate) async fn policy(mut client: Client, command: PolicyCommand, output: P
     print_done(&client.json(Method::PATCH, "/queue-policy", Some(&change)).await?, output)
 }
 
-pub(crate) async fn first(client: Client, args: &MarkArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn first(client: Client, args: &MarkArgs, output: Printer) -> Result<Exit, ClientError> {
     let method = if args.undo { Method::DELETE } else { Method::PUT };
     change_each(client, &args.jobs, (method, "first"), &(), output).await
 }
 
-pub(crate) async fn requeue(client: Client, args: &RequeueArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn requeue(client: Client, args: &RequeueArgs, output: Printer) -> Result<Exit, ClientError> {
     let route = if args.hold { "requeue?hold=true" } else { "requeue" };
     change_each(client, &args.jobs, (Method::POST, route), &(), output).await
 }
 
-pub(crate) async fn stop(mut client: Client, args: StopWorkArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn stop(mut client: Client, args: StopWorkArgs, output: Printer) -> Result<Exit, ClientError> {
     let StopWorkArgs { jobs, user, project, dry_run } = args;
     let Some(user) = user else { return crate::work::stop(client, &jobs, output).await };
     if user.is_empty() {
-        return Err(CliError::usage("the name after --user is empty", "see fnode user list"));
+        return Err(ClientError::usage("the name after --user is empty", "see fnode user list"));
     }
     let options = query(&[("project", project.unwrap_or_default()), ("dry_run", dry_run.to_string())]);
     let work: StoppedWork = client.post(&format!("/users/{}/stop{options}", segment(&user)), &()).await?;

@@ -4,7 +4,7 @@ use api::error::ErrorCode;
 use api::job::experiment::REQUESTED_MAX;
 use api::job::{JobLine, JobPage, relevance};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use comfy_table::Cell;
 
 use super::Printer;
@@ -26,7 +26,7 @@ impl MetricColumns {
         client: &mut Client,
         ids: impl Iterator<Item = &'a str>,
         output: Printer,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, ClientError> {
         let ids = Vec::from_iter(ids.filter(|id| id.parse::<proto::JobId>().is_ok()).take(REQUESTED_MAX)).join(",");
         if ids.is_empty() || output.is_json() {
             return Ok(Self::default());

@@ -26,7 +26,7 @@ use serde::Serialize;
 use super::exit::Exit;
 use api::Done;
 use api::job::JobStatus;
-use client::error::CliError;
+use client::error::ClientError;
 pub use table::table;
 pub(crate) use table::{ColumnRank, ranked_table, table_as_titled};
 
@@ -56,34 +56,34 @@ impl Printer {
     }
 
     /// Prints `record` as JSON, or the text that `text` creates from it.
-    pub fn print<T: Serialize>(self, record: &T, text: impl FnOnce(&T) -> String) -> Result<(), CliError> {
+    pub fn print<T: Serialize>(self, record: &T, text: impl FnOnce(&T) -> String) -> Result<(), ClientError> {
         if self.json { self.print_json(record) } else { self.write_text(&ended(text(record))) }
     }
 
     /// Prints the result of a command that has succeeded.
-    pub fn finish<T: Serialize>(self, record: &T, text: impl FnOnce(&T) -> String) -> Result<Exit, CliError> {
+    pub fn finish<T: Serialize>(self, record: &T, text: impl FnOnce(&T) -> String) -> Result<Exit, ClientError> {
         self.print(record, text).map(|()| Exit::Done)
     }
 
     /// Prints text for people.
-    pub fn write_text(self, text: &str) -> Result<(), CliError> {
+    pub fn write_text(self, text: &str) -> Result<(), ClientError> {
         write_out(for_people(text, self.colour).as_bytes())
     }
 
     /// Prints a JSON value. It is indented on a terminal, and otherwise on a single line.
-    pub(crate) fn print_json<T: Serialize>(self, record: &T) -> Result<(), CliError> {
+    pub(crate) fn print_json<T: Serialize>(self, record: &T) -> Result<(), ClientError> {
         let text = if !self.is_in_lines && io::stdout().is_terminal() {
             serde_json::to_string_pretty(record)
         } else {
             serde_json::to_string(record)
         };
-        let text = text.map_err(|error| CliError::Output(io::Error::other(error)))?;
+        let text = text.map_err(|error| ClientError::Output(io::Error::other(error)))?;
         write_json(text)
     }
 
     /// Prints a JSON value on a single line. This is for commands that print several values.
-    pub(crate) fn print_json_line<T: Serialize>(self, record: &T) -> Result<(), CliError> {
-        write_json(serde_json::to_string(record).map_err(|error| CliError::Output(io::Error::other(error)))?)
+    pub(crate) fn print_json_line<T: Serialize>(self, record: &T) -> Result<(), ClientError> {
+        write_json(serde_json::to_string(record).map_err(|error| ClientError::Output(io::Error::other(error)))?)
     }
 
     /// A table cell with a state in its colour.
@@ -128,7 +128,7 @@ impl Printer {
 }
 
 /// Prints the sentence about what was changed.
-pub(crate) fn print_done(done: &Done, output: Printer) -> Result<Exit, CliError> {
+pub(crate) fn print_done(done: &Done, output: Printer) -> Result<Exit, ClientError> {
     output.finish(done, |done| done.done.clone())
 }
 
@@ -138,11 +138,11 @@ pub(crate) fn serde_text(value: &impl Serialize) -> String {
 }
 
 /// Writes to standard output without buffering. If the reader has closed the pipe, the command ends without an error.
-pub fn write_out(bytes: &[u8]) -> Result<(), CliError> {
+pub fn write_out(bytes: &[u8]) -> Result<(), ClientError> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        io::ErrorKind::BrokenPipe => CliError::OutputClosed,
-        _ => CliError::Output(error),
+        io::ErrorKind::BrokenPipe => ClientError::OutputClosed,
+        _ => ClientError::Output(error),
     })
 }
 
@@ -152,7 +152,7 @@ pub fn say(text: &str) {
 }
 
 /// Writes JSON. On a terminal, control characters are replaced by JSON escapes, which does not change the value.
-fn write_json(text: String) -> Result<(), CliError> {
+fn write_json(text: String) -> Result<(), ClientError> {
     let text = if io::stdout().is_terminal() { json_for_terminal(&text) } else { text };
     write_out(ended(text).as_bytes())
 }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use super::write_out;
-use client::error::CliError;
+use client::error::ClientError;
 
 const PREFIX: &[u8] = b"fnode: ";
 
@@ -16,7 +16,7 @@ pub(crate) struct NoteFilter {
 }
 
 impl NoteFilter {
-    pub(crate) fn print(&mut self, data: &[u8]) -> Result<(), CliError> {
+    pub(crate) fn print(&mut self, data: &[u8]) -> Result<(), ClientError> {
         let (data, mut of_job) = ([&std::mem::take(&mut self.held), data].concat(), Vec::new());
         for line in data.split_inclusive(|byte| *byte == b'\n') {
             if self.is_note.is_none() && PREFIX.starts_with(line) {
@@ -34,7 +34,7 @@ impl NoteFilter {
     }
 
     /// Call this at the end of each attempt.
-    pub(crate) fn finish(&mut self) -> Result<(), CliError> {
+    pub(crate) fn finish(&mut self) -> Result<(), ClientError> {
         write_out(&std::mem::take(self).held)
     }
 }

@@ -2,16 +2,16 @@
 
 use std::io::{IsTerminal as _, Write as _};
 
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Asks for confirmation on a terminal. Without a terminal, the answer is no.
-pub(crate) fn confirmed(question: &str) -> Result<bool, CliError> {
+pub(crate) fn confirmed(question: &str) -> Result<bool, ClientError> {
     if !std::io::stdin().is_terminal() {
         return Ok(false);
     }
     let _ = write!(std::io::stderr(), "{question} [y/N] ");
     let mut answer = String::new();
     let read = std::io::stdin().read_line(&mut answer);
-    read.map_err(|source| CliError::File { verb: "read", path: "the answer".into(), source, remedy: "use --yes" })?;
+    read.map_err(|source| ClientError::File { verb: "read", path: "the answer".into(), source, remedy: "use --yes" })?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }

@@ -14,7 +14,7 @@ use super::{options, paths};
 use crate::args::SubmitArgs;
 use crate::options::file::{Mistake, command, entries, text, texts};
 use crate::values::{self, Pair};
-use client::error::CliError;
+use client::error::ClientError;
 use client::submit::typed_paths;
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
@@ -52,11 +52,11 @@ pub(super) struct PipelineFile {
 }
 
 impl PipelineFile {
-    pub(super) fn read(path: &Path, choices: &Choices<'_>) -> Result<Self, CliError> {
-        let content = yaml::read_map_with(path, RULES).map_err(|error| CliError::Wrong(error.0))?;
+    pub(super) fn read(path: &Path, choices: &Choices<'_>) -> Result<Self, ClientError> {
+        let content = yaml::read_map_with(path, RULES).map_err(|error| ClientError::Wrong(error.0))?;
         Self::of(path, content, choices).map_err(|Mistake { line, text }| {
             let line = line.map(|line| format!(":{line}")).unwrap_or_default();
-            CliError::Wrong(format!("{}{line}: {}", path.display(), text.replace('\n', " ")))
+            ClientError::Wrong(format!("{}{line}: {}", path.display(), text.replace('\n', " ")))
         })
     }
 
@@ -143,7 +143,7 @@ impl PipelineFile {
 }
 
 /// Gives the steps the repository around `dir`, unless they name a directory of their own.
-fn start_below(steps: &mut [StepRequest], jobs: &mut [SubmitArgs], dir: &Path) -> Result<(), CliError> {
+fn start_below(steps: &mut [StepRequest], jobs: &mut [SubmitArgs], dir: &Path) -> Result<(), ClientError> {
     for (step, args) in steps.iter_mut().zip(jobs).filter(|(_, args)| args.dir() == dir) {
         args.here = args.dir.take();
         let Some(sent) = args.sent_directory()? else { continue };
@@ -290,7 +290,7 @@ fn with_params(text: &str, mut inserter: Inserter, params: &BTreeMap<String, Str
 }
 
 fn step(entry: &YamlEntry, args: &SubmitArgs) -> Result<StepRequest, Mistake> {
-    let refuse = |error: CliError| Mistake::new(entry, &error.to_string());
+    let refuse = |error: ClientError| Mistake::new(entry, &error.to_string());
     let job = crate::submit::request(args).map_err(refuse)?;
     let mut step = StepRequest { name: entry.key.clone(), job, ..StepRequest::default() };
     for entry in entries(entry)? {

@@ -22,7 +22,7 @@ use super::submit::cache::leave_out_definition;
 use super::values::Pair;
 use crate::follow::{is_passing, reconnect};
 use crate::output::time::now_unix_ms;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::merge::Merge;
 use client::submit::changes::change;
 use client::submit::prepare::{Preparation, WorkKind};
@@ -33,7 +33,11 @@ use file::PipelineFile;
 /// Number of times to repeat a submission without a response. The request has an id, so it only adds missing steps.
 const REPEATS_MAX: u32 = 3;
 
-pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn pipeline(
+    mut client: Client,
+    command: PipelineCommand,
+    output: Printer,
+) -> Result<Exit, ClientError> {
     match command {
         PipelineCommand::Run(args) => run(client, &args, output).await,
         PipelineCommand::Retry(args) => retry(client, &args, output).await,
@@ -65,7 +69,7 @@ fn path(pipeline: &str) -> String {
 }
 
 /// Reads a pipeline, and says which one it is if others have its name.
-async fn find(client: &mut Client, given: &str) -> Result<PipelineDetails, CliError> {
+async fn find(client: &mut Client, given: &str) -> Result<PipelineDetails, ClientError> {
     let pipeline: PipelineDetails = client.get(&path(given)).await?;
     pipeline.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
     Ok(pipeline)
@@ -77,7 +81,7 @@ pub(super) async fn follow(
     id: &str,
     then: PipelineFollowArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let pipeline = client.get(&path(id)).await?;
     show::present(client, pipeline, then, output).await
 }
@@ -87,7 +91,7 @@ pub(super) fn chosen(params: &BTreeMap<String, String>, names: &BTreeSet<String>
     params.clone().into_iter().filter(|(name, _)| names.contains(name)).collect()
 }
 
-async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, CliError> {
+async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, ClientError> {
     let (name, project, dir) = (args.name.as_deref(), args.project.as_deref(), args.dir.as_deref());
     let is_here = args.here;
     let choices =
@@ -107,7 +111,7 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
     let mut repeats = 0;
     let pipeline = loop {
         match client.post("/pipelines", &request).await {
-            Err(error @ CliError::NoDaemon(_)) if repeats == 0 => return Err(error),
+            Err(error @ ClientError::NoDaemon(_)) if repeats == 0 => return Err(error),
             Err(error) if is_passing(&error) && repeats < REPEATS_MAX => {
                 say(&format!("fnode: the submission of pipeline {} was interrupted; trying again", request.id));
                 reconnect(&mut client, error).await?;
@@ -126,7 +130,7 @@ async fn present(
     then: PipelineFollowArgs,
     checkout: Option<PathBuf>,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let id = pipeline.line.id.clone();
     let exit = show::present(client.another(), pipeline, then, output).await?;
     if let Some(dir) = checkout.filter(|_| (then.wait || then.watch) && exit != Exit::Interrupted) {
@@ -147,12 +151,12 @@ pub(super) async fn request_of_file(
     file: &Path,
     choices: &Choices<'_>,
     is_quiet: bool,
-) -> Result<PipelineRequest, CliError> {
+) -> Result<PipelineRequest, ClientError> {
     send_files(client, PipelineFile::read(file, choices)?, is_quiet).await
 }
 
 /// Prepares the steps, and returns the complete request.
-async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
+async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, ClientError> {
     if let Some(text) = paths::unsearched(&file.request.definition.steps, &file.graph) {
         say(&format!("fnode: warning: {text}"));
     }
@@ -166,7 +170,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
         leave_out_definition(&mut step.job, top.as_deref(), Path::new(path));
         match preparation.add(client, &mut step.job, top.as_deref(), work).await {
             Err(error) if error.has_code(ErrorCode::BadInput) => {
-                return Err(CliError::Wrong(format!("{path}:{line}: {who}: {error}")));
+                return Err(ClientError::Wrong(format!("{path}:{line}: {who}: {error}")));
             }
             prepared => prepared?,
         };
@@ -176,7 +180,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     Ok(request)
 }
 
-async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, CliError> {
+async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, ClientError> {
     let earlier = find(&mut client, &args.name.pipeline).await?;
     let mut job = SubmitRequest { project: earlier.line.project.clone(), ..SubmitRequest::default() };
     let changed = change(&mut client, &mut job, &args.options, None, WorkKind::Job, output.is_json()).await?;
@@ -186,7 +190,10 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
     let mut checkout = std::env::current_dir().ok().filter(|here| Path::new(&earlier.file).parent() == Some(here));
     if let Some(fresh) = &args.fresh {
         if fresh.is_none() && !Path::new(&earlier.file).is_file() {
-            return Err(CliError::usage("the file of the pipeline is not on this machine", "name one: --fresh FILE"));
+            return Err(ClientError::usage(
+                "the file of the pipeline is not on this machine",
+                "name one: --fresh FILE",
+            ));
         }
         let choices = Choices {
             params: &args.params,

@@ -11,7 +11,7 @@ use crate::args::SubmitArgs;
 use crate::options::file::{Mistake, add, command, entries, text};
 use crate::sweep::file::SweepFile;
 use crate::sweep::start::checked;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// The job of a step. Its keys replace the `defaults`, except that keys with values, such as `env`, are combined.
 /// The options in the file of a sweep come between the two. Also returns the definition of that sweep.
@@ -21,7 +21,7 @@ pub(super) fn job(
     directory: &Path,
 ) -> Result<(SubmitArgs, Option<serde_json::Value>), Mistake> {
     let key = entries(step)?.iter().find(|entry| entry.key == "sweep");
-    let in_sweep = |error: CliError| Mistake::new(key.unwrap_or(step), &error.to_string());
+    let in_sweep = |error: ClientError| Mistake::new(key.unwrap_or(step), &error.to_string());
     let sweep = key.map(|key| SweepFile::read(&directory.join(text(key)?)).map_err(in_sweep)).transpose()?;
     let mut args = SubmitArgs { dir: Some(directory.to_owned()), ..SubmitArgs::default() };
     for (sweep, layer) in [(None, defaults), (sweep.as_ref(), entries(step)?)] {

@@ -13,7 +13,7 @@ use proto::version::is_within;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::merge::{Merge, declared_paths};
 use client::fetch::place::file_error;
 use client::fetch::{Got, apply_changes, changes};
@@ -27,10 +27,10 @@ pub(super) struct FetchedPaths {
     pub(super) is_whole: bool,
 }
 
-pub(super) async fn get(mut client: Client, pipeline: &str, dir: &Path, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn get(mut client: Client, pipeline: &str, dir: &Path, output: Printer) -> Result<Exit, ClientError> {
     let FetchedPaths { got, is_whole } = fetch(&mut client, pipeline, dir, |merge| merge, output.is_json()).await?;
     if got.is_empty() {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             "no completed step has `writes`",
             "declare its outputs, or use: fnode job get PIPELINE.STEP",
         ));
@@ -49,7 +49,7 @@ pub(super) async fn fetch(
     dir: &Path,
     adjust: fn(Merge) -> Merge,
     is_quiet: bool,
-) -> Result<FetchedPaths, CliError> {
+) -> Result<FetchedPaths, ClientError> {
     let mut is_whole = true;
     let (PipelineDetails { steps, line: whole, .. }, mut got) = (super::find(client, pipeline).await?, Vec::new());
     let run = steps.iter().filter(|step| step.state != StepStatus::Skipped || whole.state != PipelineStatus::Completed);
@@ -86,7 +86,7 @@ async fn declared_files(
     client: &mut Client,
     job: &JobDetails,
     is_quiet: bool,
-) -> Result<Result<Outputs, String>, CliError> {
+) -> Result<Result<Outputs, String>, ClientError> {
     let (id, declared, mut files) = (job.line.id.clone(), declared_paths(job), BTreeMap::new());
     let ids = if let Some(id) = &job.sweep {
         Vec::from_iter(client.get::<SweepDetails>(&format!("/sweeps/{id}")).await?.line.best.map(|it| it.job))

@@ -20,7 +20,7 @@ use crate::output::screen::shortest_name;
 use crate::output::time::{ago, length, now_unix_ms};
 use crate::output::tracking;
 use crate::output::{Printer, fields, say, serde_text, table};
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::own_user;
 use client::report::counted;
 use client::{Client, query};
@@ -43,7 +43,7 @@ struct Results {
 }
 
 impl Results {
-    async fn read(client: &mut Client, pipeline: &PipelineDetails, output: Printer) -> Result<Self, CliError> {
+    async fn read(client: &mut Client, pipeline: &PipelineDetails, output: Printer) -> Result<Self, ClientError> {
         let PipelineLine { id, name, project, user, state, .. } = &pipeline.line;
         let columns = MetricColumns::read(client, [id.as_str()].into_iter(), output).await?;
         let metrics = columns.experiment(id).map(|it| tracking::metrics(&it.tracking.metrics)).unwrap_or_default();
@@ -63,7 +63,7 @@ pub(super) async fn present(
     mut pipeline: PipelineDetails,
     then: PipelineFollowArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     pipeline.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
     let follows = then.watch || then.wait;
     if follows {
@@ -95,7 +95,7 @@ async fn follow(
     client: &mut Client,
     mut pipeline: PipelineDetails,
     is_shown: bool,
-) -> Result<PipelineDetails, CliError> {
+) -> Result<PipelineDetails, ClientError> {
     let mut shown: Vec<String> = Vec::new();
     let mut announced = std::collections::BTreeSet::new();
     loop {
@@ -120,7 +120,7 @@ async fn follow(
 }
 
 /// Waits a while for the end of a step, and reads the pipeline again.
-async fn next(client: &mut Client, pipeline: &PipelineDetails, seconds: u64) -> Result<PipelineDetails, CliError> {
+async fn next(client: &mut Client, pipeline: &PipelineDetails, seconds: u64) -> Result<PipelineDetails, ClientError> {
     tokio::time::sleep(PAUSE).await;
     if let Some(job) = pipeline.steps.iter().find_map(|step| step.job.as_ref().filter(|_| step.state.is_active())) {
         client.get::<IgnoredAny>(&format!("/jobs/{}/wait?timeout_s={seconds}", job.id)).await?;

@@ -9,15 +9,15 @@ use api::submit::SubmitRequest;
 use crate::follow;
 use crate::output::say;
 use crate::session::shell::attach_to_run;
-use client::error::CliError;
-use client::submit::active_environment::last_lines;
+use client::error::ClientError;
+use client::submit::missing_module::last_lines;
 use client::{Client, segment};
 
 /// Number of the last lines of a log that have the notes of its node.
 const NOTES_MAX: u32 = 20;
 
 /// Makes the command of a job wait for its client, as that of `fnode shell` does.
-pub fn make_session(request: &mut SubmitRequest, is_json: bool) -> Result<(), CliError> {
+pub fn make_session(request: &mut SubmitRequest, is_json: bool) -> Result<(), ClientError> {
     let has_ranks = request.node_count.is_some_and(|count| count.max > 1) || request.processes.is_some();
     let refused = [
         (is_json, "--json", "the job has standard output"),
@@ -27,7 +27,10 @@ pub fn make_session(request: &mut SubmitRequest, is_json: bool) -> Result<(), Cl
         (request.command.is_empty(), "the command of an image", "they need one of their own"),
     ];
     if let Some((_, option, why)) = refused.iter().find(|(is_given, ..)| *is_given) {
-        return Err(CliError::usage(format!("-i and -t cannot be used with {option}, because {why}"), "leave one out"));
+        return Err(ClientError::usage(
+            format!("-i and -t cannot be used with {option}, because {why}"),
+            "leave one out",
+        ));
     }
     request.command.splice(..0, SHELL_COMMAND.map(str::to_owned));
     Ok(())
@@ -39,7 +42,7 @@ pub(super) async fn attend(
     id: &str,
     wants_terminal: bool,
     is_stopped: &mut bool,
-) -> Result<JobDetails, CliError> {
+) -> Result<JobDetails, ClientError> {
     match attach_to_run(client, id, wants_terminal).await {
         Ok(true) => {}
         Ok(false) => {
@@ -56,14 +59,14 @@ pub(super) async fn attend(
         }
     }
     let job = follow::interruptible(follow::wait(client, id, None)).await.transpose()?.flatten();
-    let job = job.ok_or_else(|| CliError::Start("the job has not ended yet".to_owned()))?;
+    let job = job.ok_or_else(|| ClientError::Start("the job has not ended yet".to_owned()))?;
     let log = last_lines(client, id, NOTES_MAX).await.unwrap_or_default();
     let has_started = job.attempts.iter().any(|attempt| attempt.started_unix_ms.is_some());
     log.lines().filter(|line| !has_started || line.starts_with("fnode: warning: ")).for_each(say);
     Ok(job)
 }
 
-pub(super) async fn stop(client: &mut Client, id: &str) -> Result<(), CliError> {
+pub(super) async fn stop(client: &mut Client, id: &str) -> Result<(), ClientError> {
     match client.post::<api::Done>(&format!("/jobs/{}/stop", segment(id)), &()).await {
         // It has ended.
         Err(error) if error.has_code(ErrorCode::Conflict) => Ok(()),

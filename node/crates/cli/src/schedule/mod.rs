@@ -17,11 +17,15 @@ use api::schedule::{
     check_name,
 };
 use api::text::moment::WholeDay;
-use client::error::CliError;
+use client::error::ClientError;
 use client::submit::changes::own_shell;
 use client::{Client, query, segment};
 
-pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn schedule(
+    mut client: Client,
+    command: ScheduleCommand,
+    output: Printer,
+) -> Result<Exit, ClientError> {
     let details = match command {
         ScheduleCommand::Add(args) => add(&mut client, *args, output).await?,
         ScheduleCommand::Edit(args) => edit(&mut client, *args, output).await?,
@@ -63,35 +67,35 @@ fn route(name: &str) -> String {
     format!("/schedules/{}", segment(name))
 }
 
-pub async fn details(client: &mut Client, name: &str) -> Result<ScheduleDetails, CliError> {
+pub async fn details(client: &mut Client, name: &str) -> Result<ScheduleDetails, ClientError> {
     client.get(&route(name)).await
 }
 
-pub async fn set_paused(client: &mut Client, name: &str, paused: bool) -> Result<ScheduleDetails, CliError> {
+pub async fn set_paused(client: &mut Client, name: &str, paused: bool) -> Result<ScheduleDetails, ClientError> {
     let shell = if paused { None } else { Some(own_shell(client).await?) };
     let settings = ScheduleSettings { paused: Some(paused), shell, ..ScheduleSettings::default() };
     client.json(Method::PATCH, &route(name), Some(&settings)).await
 }
 
-pub async fn remove(client: &mut Client, name: &str) -> Result<Done, CliError> {
+pub async fn remove(client: &mut Client, name: &str) -> Result<Done, ClientError> {
     client.delete(&route(name)).await
 }
 
-async fn add(client: &mut Client, args: ScheduleAddArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
+async fn add(client: &mut Client, args: ScheduleAddArgs, output: Printer) -> Result<ScheduleDetails, ClientError> {
     let name = args.options.job.options.value("name").unwrap_or_default().to_owned();
     if !name.is_empty() {
-        check_name(&name).map_err(CliError::Refused)?;
+        check_name(&name).map_err(ClientError::Refused)?;
     }
     let settings = requests::settings(client, Some(args.pattern), args.options, None, output.is_json()).await?;
     let settings = ScheduleSettings { paused: Some(args.paused), ..settings };
     client.post("/schedules", &AddScheduleRequest { name, settings }).await
 }
 
-async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
+async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Printer) -> Result<ScheduleDetails, ClientError> {
     let old = details(client, &args.schedule).await?;
     let settings = requests::settings(client, args.pattern, args.options, Some(&old), output.is_json()).await?;
     if settings == ScheduleSettings::default() {
-        return Err(CliError::usage("there is nothing to change", "give --pattern, a directory, or another option"));
+        return Err(ClientError::usage("there is nothing to change", "give --pattern, a directory, or another option"));
     }
     let settings = ScheduleSettings { shell: Some(own_shell(client).await?), ..settings };
     client.json(Method::PATCH, &route(&args.schedule), Some(&settings)).await
@@ -103,7 +107,7 @@ async fn run(
     tick: Option<String>,
     then: PipelineFollowArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let request = RunScheduleRequest { tick, shell: Some(own_shell(&mut client).await?) };
     let run: TickInfo = client.post(&format!("{}/run", route(name)), &request).await?;
     let text = match (&run.job, &run.pipeline) {

@@ -14,7 +14,7 @@ use crate::values::Pair;
 use api::pipeline::PipelineRequest;
 use api::schedule::{ScheduleDetails, ScheduleSettings};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::options::of_values;
 use client::submit::changes;
 use client::submit::prepare::{WorkKind, prepare};
@@ -26,12 +26,12 @@ pub(super) async fn settings(
     options: ScheduleOptions,
     old: Option<&ScheduleDetails>,
     is_quiet: bool,
-) -> Result<ScheduleSettings, CliError> {
+) -> Result<ScheduleSettings, ClientError> {
     let mut job = options.job;
     let waits = [(job.follow, "follow"), (job.wait, "wait"), (job.propagate, "propagate"), (job.dry_run, "dry-run")];
     if let Some((_, option)) = waits.into_iter().find(|option| option.0) {
         let remedy = "leave it out; fnode schedule run --follow tries a schedule";
-        return Err(CliError::usage(format!("a schedule cannot have --{option}"), remedy));
+        return Err(ClientError::usage(format!("a schedule cannot have --{option}"), remedy));
     }
     // Check the times before a large directory is sent.
     let zone = options.timezone.as_deref().or(old.map(|old| old.schedule.timezone.as_str())).unwrap_or("UTC");
@@ -49,7 +49,7 @@ pub(super) async fn settings(
     if let Some(first) = job.command.first().filter(|first| first.starts_with('-') && !job.options.has("image"))
         && old.and_then(|old| old.job.as_ref()).is_none_or(|old| old.image.is_none())
     {
-        return Err(CliError::usage(format!("{first} is no program"), "write the whole command after --"));
+        return Err(ClientError::usage(format!("{first} is no program"), "write the whole command after --"));
     }
     if !job.sbatch.is_empty() {
         // The script is one of the files, so an edit needs them anew.
@@ -67,7 +67,7 @@ pub(super) async fn settings(
         return Ok(settings);
     }
     if !params.is_empty() {
-        return Err(CliError::usage("--param needs a pipeline", "give --pipeline FILE, or use --params for a job"));
+        return Err(ClientError::usage("--param needs a pipeline", "give --pipeline FILE, or use --params for a job"));
     }
     match old.map(|old| old.job.as_ref()) {
         Some(_) if is_unchanged => {}
@@ -77,10 +77,10 @@ pub(super) async fn settings(
                 new.command = job.command;
             }
             changes::change(client, new, &job.options, job.dir.as_deref(), WorkKind::Job, is_quiet).await?;
-            new.check_files().map_err(CliError::Refused)?;
+            new.check_files().map_err(ClientError::Refused)?;
         }
         _ if !has_command => {
-            return Err(CliError::usage("there is nothing to run", "give a command after --, or --pipeline FILE"));
+            return Err(ClientError::usage("there is nothing to run", "give a command after --, or --pipeline FILE"));
         }
         _ => {
             let new = settings.job.insert(submit::request(&job)?);
@@ -96,19 +96,19 @@ fn pipeline_file(
     job: &SubmitArgs,
 
     old: Option<&PipelineRequest>,
-) -> Result<Option<PathBuf>, CliError> {
+) -> Result<Option<PathBuf>, ClientError> {
     if !job.options.clone().without("name project").is_empty()
         || !job.command.is_empty()
         || (job.dir.is_some() && named.is_some())
     {
         let remedy = "write them in its file, and set its parameters with --param NAME=VALUE";
-        return Err(CliError::usage("a pipeline has no command and no options of jobs", remedy));
+        return Err(ClientError::usage("a pipeline has no command and no options of jobs", remedy));
     }
     let Some((old, dir)) = old.zip(job.dir.as_ref()) else { return Ok(named) };
     let file = dir.join(Path::new(&old.definition.file).file_name().unwrap_or_default());
     if !file.is_file() {
         let what = format!("the schedule runs a pipeline, but there is no file {}", file.display());
-        return Err(CliError::usage(what, "name its file with --pipeline FILE"));
+        return Err(ClientError::usage(what, "name its file with --pipeline FILE"));
     }
     Ok(Some(file))
 }
@@ -121,7 +121,7 @@ async fn pipeline(
     params: &[Pair],
     old: Option<&PipelineRequest>,
     is_quiet: bool,
-) -> Result<Option<PipelineRequest>, CliError> {
+) -> Result<Option<PipelineRequest>, ClientError> {
     let name = job.options.value("name").filter(|name| !name.is_empty()).or(old.map(|old| old.name.as_str()));
     let project = job.options.value("project");
     if let Some(file) = file {
@@ -132,24 +132,24 @@ async fn pipeline(
     }
     if !params.is_empty() {
         let remedy = "give its directory or --pipeline FILE as well";
-        return Err(CliError::usage("for new parameters, the file of the pipeline must be read again", remedy));
+        return Err(ClientError::usage("for new parameters, the file of the pipeline must be read again", remedy));
     }
     let (name, project) = (name.unwrap_or_default().to_owned(), project.unwrap_or_default().to_owned());
     Ok(old.map(|old| PipelineRequest { name, project, ..old.clone() }))
 }
 
 /// `none` becomes 0, which removes a limit.
-pub(super) fn time(text: Option<&str>, zone: &str, whole_day: WholeDay) -> Result<Option<u64>, CliError> {
+pub(super) fn time(text: Option<&str>, zone: &str, whole_day: WholeDay) -> Result<Option<u64>, ClientError> {
     let Some(text) = text else { return Ok(None) };
     if text == "none" {
         return Ok(Some(0));
     }
     let span = WallClock::new(zone).map_err(refuse)?.span(text, now_unix_ms(), Tense::Future);
-    let span = span.map_err(|why| CliError::Wrong(format!("{text:?}: {why}")))?;
+    let span = span.map_err(|why| ClientError::Wrong(format!("{text:?}: {why}")))?;
     // A tick at the end itself still runs.
     Ok(Some(if span.is_day && whole_day == WholeDay::End { span.range.end - 1 } else { span.range.start }))
 }
 
-fn refuse(error: TimeError) -> CliError {
-    CliError::usage(error.to_string(), error.hint())
+fn refuse(error: TimeError) -> ClientError {
+    ClientError::usage(error.to_string(), error.hint())
 }

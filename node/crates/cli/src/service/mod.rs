@@ -24,7 +24,7 @@ use api::service::{
     CallRequest, CallResponse, ReplicaInfo, RollbackRequest, ServiceDetails, ServiceSettingsRequest, ServiceStatus,
     Services, StartServiceRequest, TrafficShare, UpdateServiceRequest,
 };
-use client::error::CliError;
+use client::error::ClientError;
 use client::project;
 use client::{Client, query, segment};
 use wait::{Waited, wait_for_revision};
@@ -33,7 +33,7 @@ use wait::{Waited, wait_for_revision};
 const CALL_MS_MAX: f64 = 30_000.0;
 const CALL_BYTES_MAX: usize = 1 << 20;
 
-pub(super) async fn service(mut client: Client, command: ServiceCommand, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn service(mut client: Client, command: ServiceCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         ServiceCommand::Start(args) => start(client, &args, output).await,
         ServiceCommand::List { of } => {
@@ -68,31 +68,35 @@ pub fn route(name: &str) -> String {
 }
 
 /// An empty `project` means all projects.
-pub async fn list(client: &mut Client, project: String) -> Result<Services, CliError> {
+pub async fn list(client: &mut Client, project: String) -> Result<Services, ClientError> {
     client.get(&format!("/services{}", query(&[("project", project)]))).await
 }
 
-pub async fn details(client: &mut Client, name: &str) -> Result<ServiceDetails, CliError> {
+pub async fn details(client: &mut Client, name: &str) -> Result<ServiceDetails, ClientError> {
     client.get(&route(name)).await
 }
 
 /// `None` if there is no such service.
-pub(super) async fn find(client: &mut Client, name: &str) -> Result<Option<ServiceDetails>, CliError> {
+pub(super) async fn find(client: &mut Client, name: &str) -> Result<Option<ServiceDetails>, ClientError> {
     match details(client, name).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => Ok(None),
         service => service.map(Some),
     }
 }
 
-pub async fn set_stopped(client: &mut Client, name: &str, stopped: bool) -> Result<ServiceDetails, CliError> {
+pub async fn set_stopped(client: &mut Client, name: &str, stopped: bool) -> Result<ServiceDetails, ClientError> {
     change(client, name, &ServiceSettingsRequest { stopped: Some(stopped), ..ServiceSettingsRequest::default() }).await
 }
 
-pub async fn remove(client: &mut Client, name: &str) -> Result<Done, CliError> {
+pub async fn remove(client: &mut Client, name: &str) -> Result<Done, ClientError> {
     client.delete(&route(name)).await
 }
 
-async fn change(client: &mut Client, name: &str, request: &ServiceSettingsRequest) -> Result<ServiceDetails, CliError> {
+async fn change(
+    client: &mut Client,
+    name: &str,
+    request: &ServiceSettingsRequest,
+) -> Result<ServiceDetails, ClientError> {
     client.json(Method::PATCH, &route(name), Some(request)).await
 }
 
@@ -105,7 +109,7 @@ fn main_revision(service: &ServiceDetails) -> u32 {
     service.revisions.iter().max_by_key(|revision| revision.percent).map_or(0, |revision| revision.number)
 }
 
-async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> Result<Exit, CliError> {
+async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> Result<Exit, ClientError> {
     let options = &args.revision;
     let settings = requests::settings(args.scaling, args.policy);
     let is_package = options.models.is_empty() && options.command.is_empty() && options.port.is_none();
@@ -116,7 +120,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
             || find(&mut client, &args.name).await?.is_none()
         {
             let remedy = "give a directory, --job JOB, --model MODEL, --image IMAGE, or a command after --";
-            return Err(CliError::usage(format!("service {} has nothing to run", args.name), remedy));
+            return Err(ClientError::usage(format!("service {} has nothing to run", args.name), remedy));
         }
         change(&mut client, &args.name, &ServiceSettingsRequest { stopped: Some(false), ..settings }).await?
     } else {
@@ -141,7 +145,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
     Ok(exit)
 }
 
-async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -> Result<Exit, CliError> {
+async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -> Result<Exit, ClientError> {
     let settings = requests::settings(ScalingOptions::default(), args.policy);
     let has_settings = args.policy != PolicyOptions::default();
     if has_settings && args.revision == RevisionOptions::default() && args.canary.is_none() && !args.shadow {
@@ -166,9 +170,9 @@ async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -
     Ok(exit)
 }
 
-async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Printer) -> Result<Exit, CliError> {
+async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Printer) -> Result<Exit, ClientError> {
     if args.scaling == ScalingOptions::default() {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             "nothing to change",
             "give --replicas, --min, --max, --target-requests, --idle or --drain-timeout",
         ));
@@ -177,12 +181,12 @@ async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Printer) -> 
     print_summary(&change(&mut client, &args.name, &settings).await?, output)
 }
 
-async fn promote(mut client: Client, args: &ServicePromoteArgs, output: Printer) -> Result<Exit, CliError> {
+async fn promote(mut client: Client, args: &ServicePromoteArgs, output: Printer) -> Result<Exit, ClientError> {
     let service = details(&mut client, &args.name).await?;
     let mut active = service.revisions.iter().filter(|revision| revision.percent > 0 || revision.is_shadow);
     let (Some(candidate), Some(stable)) = (active.next(), active.next_back()) else {
         let remedy = format!("start one with: fnode service update {} --canary 10", args.name);
-        return Err(CliError::usage(format!("service {} has no canary and no shadow", args.name), remedy));
+        return Err(ClientError::usage(format!("service {} has no canary and no shadow", args.name), remedy));
     };
     let mut traffic = vec![TrafficShare { revision: candidate.number, percent: args.percent }];
     if args.percent < 100 {
@@ -193,7 +197,7 @@ async fn promote(mut client: Client, args: &ServicePromoteArgs, output: Printer)
     finish(&mut client, changed, candidate.number, args.wait, output).await
 }
 
-async fn rollback(mut client: Client, args: &ServiceRollbackArgs, output: Printer) -> Result<Exit, CliError> {
+async fn rollback(mut client: Client, args: &ServiceRollbackArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = RollbackRequest { revision: args.revision };
     let changed: ServiceDetails = client.post(&format!("{}/rollback", route(&args.name)), &request).await?;
     let revision = main_revision(&changed);
@@ -207,7 +211,7 @@ async fn finish(
     revision: u32,
     wait: WaitOptions,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     if wait.no_wait || changed.service.state == ServiceStatus::Stopped {
         return print_summary(&changed, output);
     }
@@ -232,11 +236,11 @@ async fn finish(
     exit
 }
 
-fn print_summary(service: &ServiceDetails, output: Printer) -> Result<Exit, CliError> {
+fn print_summary(service: &ServiceDetails, output: Printer) -> Result<Exit, ClientError> {
     output.finish(service, |service| describe::summary(service, output))
 }
 
-async fn call(mut client: Client, args: &ServiceCallArgs, output: Printer) -> Result<Exit, CliError> {
+async fn call(mut client: Client, args: &ServiceCallArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = CallRequest {
         path: format!("/{}", args.path.trim_start_matches('/')),
         body: args.body.as_deref().map(read_body).transpose()?.unwrap_or_default(),
@@ -257,7 +261,7 @@ async fn call(mut client: Client, args: &ServiceCallArgs, output: Printer) -> Re
     Ok(Exit::Failed)
 }
 
-fn read_body(given: &str) -> Result<String, CliError> {
+fn read_body(given: &str) -> Result<String, ClientError> {
     let remedy = r#"use a file with JSON, or JSON text such as '{"x": 1}'"#;
     let file = if given == "-" { Some("/dev/stdin") } else { given.strip_prefix('@') };
     let body = match file.map(Path::new) {
@@ -268,7 +272,7 @@ fn read_body(given: &str) -> Result<String, CliError> {
     match serde_json::from_str::<serde::de::IgnoredAny>(body) {
         Ok(_) => Ok(body.to_owned()),
         Err(error) => {
-            Err(CliError::Wrong(format!("the body is not JSON: {}", proto::text::explain_json(body, &error))))
+            Err(ClientError::Wrong(format!("the body is not JSON: {}", proto::text::explain_json(body, &error))))
         }
     }
 }
@@ -278,7 +282,7 @@ pub(super) async fn logs(
     args: LogsArgs,
     revision: Option<u32>,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let service = details(&mut client, &args.job).await?;
     let is_wanted = |replica: &&ReplicaInfo| revision.is_none_or(|revision| revision == replica.revision);
     let replicas: Vec<&ReplicaInfo> = service.replicas.iter().filter(is_wanted).collect();
@@ -297,7 +301,7 @@ pub(super) async fn logs(
     follow::logs(client, &LogsArgs { job: replica.job.clone(), ..args }, output).await
 }
 
-async fn open(mut client: Client, args: &ServiceOpenArgs, output: Printer) -> Result<Exit, CliError> {
+async fn open(mut client: Client, args: &ServiceOpenArgs, output: Printer) -> Result<Exit, ClientError> {
     let service = details(&mut client, &args.name).await?.service;
     if !args.app {
         let page = PageArgs { print: args.print, ..PageArgs::default() };

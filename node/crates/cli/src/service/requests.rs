@@ -8,7 +8,7 @@ use crate::output::say;
 use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
 use api::submit::{Packages, SubmitRequest};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::submit::changes;
 use client::submit::prepare::{WorkKind, prepare};
@@ -21,7 +21,7 @@ pub async fn first(
     options: &RevisionOptions,
     project: &str,
     is_quiet: bool,
-) -> Result<RevisionRequest, CliError> {
+) -> Result<RevisionRequest, ClientError> {
     let (user, project, command) = (client::named_user(), project.to_owned(), options.command.clone());
     let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
     client::options::with_params(&options.replica)?.apply(&mut job);
@@ -35,7 +35,7 @@ pub(crate) async fn next(
     options: &RevisionOptions,
     service: &ServiceDetails,
     is_quiet: bool,
-) -> Result<UpdateServiceRequest, CliError> {
+) -> Result<UpdateServiceRequest, ClientError> {
     let earlier = client::options::of_words(service.revisions.first().map_or(&[], |newest| &newest.options))?;
     let mut job = SubmitRequest {
         project: service.service.project.clone(),
@@ -55,7 +55,7 @@ async fn revision(
     options: &RevisionOptions,
     job: SubmitRequest,
     is_quiet: bool,
-) -> Result<RevisionRequest, CliError> {
+) -> Result<RevisionRequest, ClientError> {
     let from_job = match &options.job {
         Some(job) => find_job(client, job).await?,
         None => String::new(),
@@ -93,14 +93,14 @@ pub(super) fn is_model(dir: &Path) -> bool {
 }
 
 /// Refuses a directory that is no package, before it is sent.
-pub fn check_package(dir: &Path) -> Result<(), CliError> {
+pub fn check_package(dir: &Path) -> Result<(), ClientError> {
     if !dir.is_dir() {
         let remedy = "use the directory of a package, or --job for a job, or --model for a model";
-        return Err(CliError::usage(format!("{} is not a directory", dir.display()), remedy));
+        return Err(ClientError::usage(format!("{} is not a directory", dir.display()), remedy));
     }
     if !dir.join(MANIFEST).is_file() {
         let remedy = "add one that names the function predict, give the command of a server after --, or use --model";
-        return Err(CliError::usage(format!("{} has no {MANIFEST}", dir.display()), remedy));
+        return Err(ClientError::usage(format!("{} has no {MANIFEST}", dir.display()), remedy));
     }
     Ok(())
 }

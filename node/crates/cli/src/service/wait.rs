@@ -7,7 +7,7 @@ use super::details;
 use crate::follow::{interruptible, is_passing, reconnect};
 use crate::output::{for_people, say, serde_text};
 use api::service::{ReplicaInfo, ReplicaState, ServiceDetails, ServiceStatus};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, segment};
 
 /// The pause between two requests doubles from the first value to the second.
@@ -37,7 +37,7 @@ pub async fn wait_for_revision(
     changed: ServiceDetails,
     revision: u32,
     is_quiet: bool,
-) -> Result<Waited, CliError> {
+) -> Result<Waited, ClientError> {
     let name = changed.service.name.clone();
     interruptible(poll(client, changed, revision, is_quiet)).await.unwrap_or_else(|| {
         say(&format!("\nfnode: service {name} continues; see it with: fnode service show {name}"));
@@ -50,7 +50,7 @@ async fn poll(
     mut service: ServiceDetails,
     revision: u32,
     is_quiet: bool,
-) -> Result<Waited, CliError> {
+) -> Result<Waited, ClientError> {
     let name = service.service.name.clone();
     let failed = service.replicas.iter().filter(|replica| replica.state == ReplicaState::Failed);
     let failed_before: BTreeSet<String> = failed.map(|replica| replica.job.clone()).collect();

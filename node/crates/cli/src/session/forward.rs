@@ -19,7 +19,7 @@ use crate::exit::Exit;
 use crate::follow;
 use crate::follow::{how, interruptible};
 use crate::output::{Printer, say};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::{Client, segment};
 
 /// The output for one port.
@@ -30,7 +30,7 @@ struct Forwarded<'a> {
     local_port: u16,
 }
 
-pub(crate) async fn forward(mut client: Client, args: &ForwardArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn forward(mut client: Client, args: &ForwardArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = find_started(&mut client, &args.job).await?;
     let (runs_here, mut servers) = (runs_here(&client, &id).await?, Vec::new());
     for &pair in &args.ports {
@@ -51,13 +51,13 @@ pub(crate) async fn forward(mut client: Client, args: &ForwardArgs, output: Prin
     Ok(Exit::Done)
 }
 
-async fn open_port(client: &Client, id: &str, port: u16) -> Result<SessionStream, CliError> {
+async fn open_port(client: &Client, id: &str, port: u16) -> Result<SessionStream, ClientError> {
     open(client, id, &SessionRequest { kind: SessionKind::Forward, port, ..SessionRequest::default() }).await
 }
 
 /// Whether the job connects to the loopback interface of this machine. This also brings a refusal at once. The port of
 /// the user is not tried, because some debuggers accept only one connection.
-async fn runs_here(client: &Client, id: &str) -> Result<bool, CliError> {
+async fn runs_here(client: &Client, id: &str) -> Result<bool, ClientError> {
     let Ok((listener, port)) = bind(0) else { return Ok(false) };
     match open_port(client, id, port).await {
         Ok(_) => Ok(tokio::time::timeout(LOOK_MAX, listener.accept()).await.is_ok()),
@@ -76,7 +76,7 @@ fn bind(port: u16) -> io::Result<(TcpListener, u16)> {
     Ok((TcpListener::from_std(listener)?, port))
 }
 
-fn listen(pair: PortPair, runs_here: bool) -> Result<(TcpListener, u16), CliError> {
+fn listen(pair: PortPair, runs_here: bool) -> Result<(TcpListener, u16), ClientError> {
     let wanted = pair.local.unwrap_or(pair.remote);
     // Otherwise the server of the job could not start, and each connection would lead back here.
     let is_needed = runs_here && wanted == pair.remote;

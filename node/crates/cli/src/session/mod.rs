@@ -22,7 +22,7 @@ use super::output::say;
 use crate::follow;
 use crate::follow::how;
 use crate::follow::waits::FetchLine;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::find_job::{find_job, find_work};
 use client::{Client, segment};
 use relay::{Relay, SessionEnd};
@@ -34,7 +34,7 @@ const LOOK_MAX: Duration = Duration::from_millis(500);
 
 type SessionStream = TokioIo<Upgraded>;
 
-pub(crate) async fn exec(mut client: Client, args: ExecArgs) -> Result<Exit, CliError> {
+pub(crate) async fn exec(mut client: Client, args: ExecArgs) -> Result<Exit, ClientError> {
     let id = find_started(&mut client, &args.job).await?;
     let relay = Relay::new(args.tty || (!args.no_tty && relay::has_terminal()));
     let (command, terminal) = (args.command, relay.terminal());
@@ -48,14 +48,14 @@ pub(crate) async fn exec(mut client: Client, args: ExecArgs) -> Result<Exit, Cli
     Ok(exit)
 }
 
-async fn may_be_traced(client: &mut Client, id: &str) -> Result<bool, CliError> {
+async fn may_be_traced(client: &mut Client, id: &str) -> Result<bool, ClientError> {
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
     let has = |option: &str| job.options.iter().any(|word| word == option);
     Ok(has("--cache") && !has("--no-trace"))
 }
 
 /// Runs a session that ends with its connection.
-async fn run(client: &mut Client, id: &str, request: &SessionRequest, mut relay: Relay) -> Result<Exit, CliError> {
+async fn run(client: &mut Client, id: &str, request: &SessionRequest, mut relay: Relay) -> Result<Exit, ClientError> {
     let stream = open(client, id, request).await?;
     // The terminal must be restored before this process exits. Without one, `nohup` must keep its effect.
     let mut ends = request.terminal.is_some().then(EndSignals::handle).transpose()?;
@@ -73,12 +73,12 @@ async fn run(client: &mut Client, id: &str, request: &SessionRequest, mut relay:
     }
 }
 
-async fn open(client: &Client, id: &str, request: &SessionRequest) -> Result<SessionStream, CliError> {
+async fn open(client: &Client, id: &str, request: &SessionRequest) -> Result<SessionStream, ClientError> {
     client.switch(PROTOCOL, &format!("/jobs/{}/sessions", segment(id)), request).await
 }
 
 /// The id of the job or workspace that the user means. The daemon explains why it cannot be entered, if it is still queued.
-async fn find_started(client: &mut Client, given: &str) -> Result<String, CliError> {
+async fn find_started(client: &mut Client, given: &str) -> Result<String, ClientError> {
     let mut id = find_job(client, given).await?;
     if id.parse::<proto::JobId>().is_err() {
         // No job has this name.
@@ -88,7 +88,7 @@ async fn find_started(client: &mut Client, given: &str) -> Result<String, CliErr
 }
 
 /// Waits while the job is being prepared, and at most `queued_max` while it is queued.
-async fn wait_for_start(client: &mut Client, id: &str, queued_max: Duration) -> Result<JobDetails, CliError> {
+async fn wait_for_start(client: &mut Client, id: &str, queued_max: Duration) -> Result<JobDetails, ClientError> {
     let (began, mut said) = (Instant::now(), String::new());
     let line = FetchLine;
     loop {
@@ -110,23 +110,23 @@ async fn wait_for_start(client: &mut Client, id: &str, queued_max: Duration) -> 
     }
 }
 
-async fn explain_loss(client: &mut Client, id: &str) -> CliError {
+async fn explain_loss(client: &mut Client, id: &str) -> ClientError {
     match tokio::time::timeout(2 * MOMENT, follow::wait(client, id, Some(Instant::now() + MOMENT))).await {
         Ok(Ok(Some(job))) => ended(&job),
         _ => refusal(format!("the connection to job {id} was lost"), "see fnode job show, and try again"),
     }
 }
 
-fn ended(job: &JobDetails) -> CliError {
+fn ended(job: &JobDetails) -> ClientError {
     refusal(format!("job {} {}", job.line.id, how(job)), &format!("see fnode logs {}", job.line.id))
 }
 
-fn refusal(message: String, hint: &str) -> CliError {
-    CliError::Refused(ErrorBody::new(ErrorCode::Conflict, message, hint))
+fn refusal(message: String, hint: &str) -> ClientError {
+    ClientError::Refused(ErrorBody::new(ErrorCode::Conflict, message, hint))
 }
 
-fn handle(kind: SignalKind) -> Result<Signal, CliError> {
-    signal(kind).map_err(|error| CliError::Start(format!("cannot handle signals: {}", plain(&error))))
+fn handle(kind: SignalKind) -> Result<Signal, ClientError> {
+    signal(kind).map_err(|error| ClientError::Start(format!("cannot handle signals: {}", plain(&error))))
 }
 
 /// The signals that come when the terminal is closed, or when this process is asked to exit.
@@ -136,7 +136,7 @@ struct EndSignals {
 }
 
 impl EndSignals {
-    fn handle() -> Result<Self, CliError> {
+    fn handle() -> Result<Self, ClientError> {
         Ok(Self { hangup: handle(SignalKind::hangup())?, terminate: handle(SignalKind::terminate())? })
     }
 

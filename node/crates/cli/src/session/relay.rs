@@ -14,7 +14,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{SessionStream, handle};
-use client::error::CliError;
+use client::error::ClientError;
 
 /// As in `ssh`, these keys leave a terminal that no longer responds.
 const ESCAPE: [u8; 3] = *b"\r~.";
@@ -52,7 +52,7 @@ impl Relay {
         self.wants_terminal.then(size).map(|(rows, columns)| TerminalRequest { kind, rows, columns })
     }
 
-    pub(super) async fn run(&mut self, stream: SessionStream) -> Result<SessionEnd, CliError> {
+    pub(super) async fn run(&mut self, stream: SessionStream) -> Result<SessionEnd, ClientError> {
         let raw_mode = self.wants_terminal.then(RawMode::enter).flatten();
         let ((reader, writer), credit) = (tokio::io::split(stream), Semaphore::new(INPUT_WINDOW));
         tokio::select! {
@@ -67,7 +67,7 @@ impl Relay {
         mut writer: impl AsyncWrite + Unpin,
         credit: &Semaphore,
         is_raw: bool,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), ClientError> {
         let (mut resized, mut interrupted) = (handle(SignalKind::window_change())?, handle(SignalKind::interrupt())?);
         let (input, mut was_interrupted) = (self.input.get_or_insert_with(read_input), false);
         loop {
@@ -99,13 +99,13 @@ impl Relay {
     }
 }
 
-async fn receive(reader: impl AsyncRead + Unpin, credit: &Semaphore) -> Result<SessionEnd, CliError> {
+async fn receive(reader: impl AsyncRead + Unpin, credit: &Semaphore) -> Result<SessionEnd, ClientError> {
     let mut reader = BufReader::new(reader);
     while let Ok(frame) = SessionFrame::read(&mut reader).await {
         match frame {
             SessionFrame::Output(bytes) => write_all(stdout(), &bytes).map_err(|errno| match errno {
-                Errno::PIPE => CliError::OutputClosed,
-                errno => CliError::Output(errno.into()),
+                Errno::PIPE => ClientError::OutputClosed,
+                errno => ClientError::Output(errno.into()),
             })?,
             SessionFrame::Errors(bytes) => write_all(stderr(), &bytes).unwrap_or(()),
             SessionFrame::Credit if credit.available_permits() < INPUT_WINDOW => credit.add_permits(INPUT_CREDIT),

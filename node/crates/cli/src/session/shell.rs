@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::follow::{interruptible, is_passing};
 use crate::output::say;
 use crate::submit::submit_job;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::options::of_values;
 use client::{Client, segment};
@@ -24,9 +24,9 @@ use client::{Client, segment};
 /// A shell waits as long for its client.
 const RECONNECT_MAX: Duration = Duration::from_secs(300);
 
-pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, CliError> {
+pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, ClientError> {
     if args.attach.is_some() && !args.options.is_empty() {
-        return Err(CliError::usage("--attach cannot be used with the options of a new shell", "leave them out"));
+        return Err(ClientError::usage("--attach cannot be used with the options of a new shell", "leave them out"));
     }
     let id = match &args.attach {
         Some(job) => find_job(&mut client, job).await?,
@@ -51,10 +51,10 @@ pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, C
     }
 }
 
-async fn submit(client: &mut Client, args: ShellArgs) -> Result<String, CliError> {
+async fn submit(client: &mut Client, args: ShellArgs) -> Result<String, ClientError> {
     let mut options = of_values([("name", "shell"), ("on-lost", "fail")])?.then(&args.options);
     if args.dir.is_none() {
-        options.request().check_files().map_err(CliError::Refused)?;
+        options.request().check_files().map_err(ClientError::Refused)?;
         options = options.then(&of_values([("no-bundle", "true")])?);
     }
     let command = SHELL_COMMAND.map(str::to_owned).into_iter().chain(args.command).collect();
@@ -70,7 +70,7 @@ async fn submit(client: &mut Client, args: ShellArgs) -> Result<String, CliError
 }
 
 /// `None` if the user has pressed Ctrl-C while there was no connection.
-async fn attach(client: &mut Client, id: &str) -> Result<Option<Exit>, CliError> {
+async fn attach(client: &mut Client, id: &str) -> Result<Option<Exit>, ClientError> {
     let (mut relay, number, mut is_first) = (Relay::new(relay::has_terminal()), rand::random(), true);
     loop {
         let Some(connected) = interruptible(connect(client, id, &relay, number)).await else { return Ok(None) };
@@ -93,7 +93,7 @@ async fn attach(client: &mut Client, id: &str) -> Result<Option<Exit>, CliError>
 
 /// Connects the standard streams to the job of `fnode run -i`, until its command ends. Returns false if the user has left
 /// before.
-pub(crate) async fn attach_to_run(client: &mut Client, id: &str, wants_terminal: bool) -> Result<bool, CliError> {
+pub(crate) async fn attach_to_run(client: &mut Client, id: &str, wants_terminal: bool) -> Result<bool, ClientError> {
     let mut relay = Relay::new(wants_terminal);
     let number = rand::random();
     loop {
@@ -113,7 +113,7 @@ async fn connect(
     id: &str,
     relay: &Relay,
     number: u32,
-) -> Result<(SessionStream, String), CliError> {
+) -> Result<(SessionStream, String), ClientError> {
     let (mut failing_since, mut is_explained) = (None, false);
     loop {
         let error = match wait_for_start(client, id, Duration::MAX).await {

@@ -20,14 +20,14 @@ use crate::output::Printer;
 use crate::settings::SOCKET_VARIABLE;
 use client::Client;
 use client::connection::{SharedSocket, When};
-use client::error::CliError;
+use client::error::ClientError;
 
 const DOMAIN: &str = ".fnode";
 /// In the home of the user.
 const KEY: &str = ".ssh/fnode_ed25519";
 
-pub(crate) fn config(client: &Client, output: Printer) -> Result<Exit, CliError> {
-    let home = std::env::home_dir().ok_or_else(|| CliError::usage("there is no home for the key", "set HOME"))?;
+pub(crate) fn config(client: &Client, output: Printer) -> Result<Exit, ClientError> {
+    let home = std::env::home_dir().ok_or_else(|| ClientError::usage("there is no home for the key", "set HOME"))?;
     let key = home.join(KEY);
     let program = quoted(&std::env::current_exe().unwrap_or_else(|_| "fnode".into()));
     // An editor starts `ssh` without the variables of a shell.
@@ -55,7 +55,7 @@ fn quoted(path: &Path) -> String {
     proto::text::shell::quote(&text)
 }
 
-pub(crate) async fn proxy(mut client: Client, args: SshProxyArgs) -> Result<Exit, CliError> {
+pub(crate) async fn proxy(mut client: Client, args: SshProxyArgs) -> Result<Exit, ClientError> {
     let job = args.host.strip_suffix(DOMAIN).unwrap_or(&args.host);
     // `rsync` and `scp` take a name with a slash for a local file.
     let member = job.rsplit_once('_').filter(|(_, index)| index.parse::<u32>().is_ok());
@@ -66,7 +66,7 @@ pub(crate) async fn proxy(mut client: Client, args: SshProxyArgs) -> Result<Exit
         (id, _) => id?,
     };
     let remedy = "check that its directory is yours, and that ssh-keygen is installed";
-    let failed = |source| CliError::File { verb: "make the key", path: args.key.clone(), source, remedy };
+    let failed = |source| ClientError::File { verb: "make the key", path: args.key.clone(), source, remedy };
     let public_key = public_key(&args.key).map_err(failed)?;
     let request = SessionRequest { kind: SessionKind::Ssh, user: args.user, public_key, ..SessionRequest::default() };
     run(&mut client, &id, &request, Relay::new(false)).await

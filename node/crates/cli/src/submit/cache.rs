@@ -9,17 +9,17 @@ use api::submit::SubmitRequest;
 use crate::args::SubmitArgs;
 use crate::output::say;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::clean;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Adds `--cache` if the project asks for it, and the user has not chosen.
-pub(crate) fn add_default(args: &mut SubmitArgs) -> Result<(), CliError> {
+pub(crate) fn add_default(args: &mut SubmitArgs) -> Result<(), ClientError> {
     let has_chosen = args.no_cache || args.options.has("cache");
     let Some(dir) = args.files().filter(|_| !has_chosen) else { return Ok(()) };
-    if local::project_file::read(dir).map_err(CliError::Wrong)?.cache {
+    if local::project_file::read(dir).map_err(ClientError::Wrong)?.cache {
         args.options = std::mem::take(&mut args.options).then(&client::options::of_values([("cache", "true")])?);
     }
     Ok(())

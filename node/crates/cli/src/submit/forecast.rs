@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::exit::Exit;
 use crate::output::{Printer, table};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 #[derive(Serialize)]
 struct WithForecast<T> {
@@ -22,7 +22,7 @@ pub(crate) async fn finish(
     request: &ForecastRequest,
     (preview, text): (impl Serialize, String),
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let Forecasts { forecast } = client.post("/forecasts", request).await?;
     output.finish(&WithForecast { preview, forecast }, |all| {
         format!("{}\n\n{}", text.trim_end(), table(&["name", "would", "why"], all.forecast.iter().map(row)))

@@ -17,11 +17,11 @@ use crate::output::time::now_unix_ms;
 use api::job::JobStatus;
 use api::submit::{CACHE_MODE, Choices, SubmitRequest, SubmitResponse};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::submit::bundle::Sent;
 use client::submit::prepare::WorkKind;
-use client::submit::{check_directory, desk, post, prepare_job, typed_paths};
+use client::submit::{check_directory, post, prepare_job, typed_paths};
 
 const DECIDED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -67,7 +67,7 @@ impl Submitted {
     }
 }
 
-pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printer) -> Result<Exit, ClientError> {
     let submitted = submit_job(&mut client, args, output.is_json()).await?;
     if !submitted.answer.warning.is_empty() {
         say(&format!("fnode: warning: {}", submitted.answer.warning));
@@ -90,7 +90,11 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
 }
 
 /// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
-pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
+pub(crate) async fn submit_job(
+    client: &mut Client,
+    args: &SubmitArgs,
+    is_quiet: bool,
+) -> Result<Submitted, ClientError> {
     let mut job = request(args)?;
     let sent = prepare_job(client, &mut job, args.top()?.as_deref(), WorkKind::Job, is_quiet).await?;
     Ok(submitted(post(client, "/jobs", &job, &job.id).await?, &job, sent.as_ref()))
@@ -109,7 +113,7 @@ pub fn submitted(response: SubmitResponse, request: &SubmitRequest, sent: Option
 
 /// Prints the result to standard output. If the command waits for the job, standard output is for the job, and the
 /// result goes to standard error.
-fn print_submitted(submitted: &Submitted, link: String, args: &SubmitArgs, output: Printer) -> Result<(), CliError> {
+fn print_submitted(submitted: &Submitted, link: String, args: &SubmitArgs, output: Printer) -> Result<(), ClientError> {
     let waits = args.follow || args.wait || args.propagate;
     match (output.is_json(), waits) {
         // `--wait` prints exactly one JSON value: the job after its end.
@@ -149,7 +153,7 @@ fn state_text(response: &SubmitResponse) -> String {
 }
 
 /// Prints only the id. The exit code alone shows the result.
-async fn finish_quietly(mut client: Client, id: &str, args: &SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+async fn finish_quietly(mut client: Client, id: &str, args: &SubmitArgs, output: Printer) -> Result<Exit, ClientError> {
     output.write_text(&format!("{id}\n"))?;
     if !args.wait && !args.propagate {
         return Ok(Exit::Done);
@@ -166,7 +170,7 @@ async fn finish(
     response: &SubmitResponse,
     args: &SubmitArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let is_array = response.jobs > 1;
     if args.follow && !is_array {
         return follow::follow_to_end(client, &response.id, &LogStart::default(), args.propagate, output).await;
@@ -179,17 +183,17 @@ async fn finish(
 }
 
 /// The job that the arguments describe, with its project and its parameters. It has no files yet.
-pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
+pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, ClientError> {
     if args.dry_run && args.sbatch.is_empty() {
-        return Err(CliError::usage("only fnode submit on a node makes a dry run", "leave out --dry-run"));
+        return Err(ClientError::usage("only fnode submit on a node makes a dry run", "leave out --dry-run"));
     }
     if !args.sbatch.is_empty() {
         let what = "only a job, a step or a schedule that is submitted on a node can be a batch script";
-        return Err(CliError::usage(what, "submit it there, or give a command instead of --sbatch"));
+        return Err(ClientError::usage(what, "submit it there, or give a command instead of --sbatch"));
     }
     if let Some(word) = args.command.iter().find(|word| ["&&", "||"].contains(&word.as_str())) {
         let what = format!("no shell reads the command, so {word} would be an argument of {}", args.command[0]);
-        return Err(CliError::usage(what, "use sh -c 'LINE'"));
+        return Err(ClientError::usage(what, "use sh -c 'LINE'"));
     }
     let mut request = SubmitRequest {
         id: GroupId::v7(now_unix_ms(), rand::random()).to_string(),
@@ -203,7 +207,7 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         typed_paths::start_below(&mut request, &dir);
         typed_paths::lead_into_copy(&mut request, &dir.top)?;
     }
-    request.set_umask(desk::umask());
+    request.set_umask(client::umask());
     // A batch script and an engine share their directory by themselves, wherever the nodes can.
     let is_undecided = !Choices::of(&request.env).has_separate_directories && request.engine.is_none();
     let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
@@ -216,19 +220,19 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         request.env.entry(CACHE_MODE.to_owned()).or_insert(mode);
     }
     // The node makes the same check, but only after the upload.
-    request.check().map_err(CliError::Refused)?;
+    request.check().map_err(ClientError::Refused)?;
     Ok(request)
 }
 
 /// Adds what `run` asks for and `submit` does not.
-fn complete_run(request: &mut SubmitRequest) -> Result<(), CliError> {
+fn complete_run(request: &mut SubmitRequest) -> Result<(), ClientError> {
     Choices::edit(&mut request.env, |it| it.is_run = true);
     // A batch script can ask for an array.
-    api::options::entrances::RUN.check_request(request, "").map_err(CliError::Refused)
+    api::options::entrances::RUN.check_request(request, "").map_err(ClientError::Refused)
 }
 
 /// The project from `--project`, or else that of the directory.
-fn project(args: &SubmitArgs) -> Result<String, CliError> {
+fn project(args: &SubmitArgs) -> Result<String, ClientError> {
     let given = args.options.value("project");
     args.files().filter(|_| given.is_none()).map(check_directory).transpose()?;
     client::project::for_work(given, args.files())

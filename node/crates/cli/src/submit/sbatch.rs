@@ -10,7 +10,7 @@ use crate::args::SubmitArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
 use client::Client;
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::options::{of_values, of_words};
 use client::submit::prepare::WorkKind;
 use client::submit::sbatch::translation::{self, Translation};
@@ -42,11 +42,11 @@ impl ScriptReport {
     }
 
     /// For callers that must return a job.
-    pub fn refuse_dry_run(&self, args: &SubmitArgs) -> Result<(), CliError> {
+    pub fn refuse_dry_run(&self, args: &SubmitArgs) -> Result<(), ClientError> {
         if !args.dry_run {
             return Ok(());
         }
-        Err(CliError::usage(format!("{} has #SBATCH --test-only", self.script), "remove that header"))
+        Err(ClientError::usage(format!("{} has #SBATCH --test-only", self.script), "remove that header"))
     }
 
     pub fn summary(&self) -> String {
@@ -56,7 +56,7 @@ impl ScriptReport {
 }
 
 /// `fnode submit`, with or without a script.
-pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, ClientError> {
     super::cache::add_default(&mut args)?;
     let (report, is_dry_run) = (apply(&mut args)?, std::mem::take(&mut args.dry_run));
     if let Some(report) = report {
@@ -81,20 +81,20 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
 }
 
 /// Like [`apply`], for a step or a schedule.
-pub(crate) fn expand(args: &mut SubmitArgs) -> Result<(), CliError> {
+pub(crate) fn expand(args: &mut SubmitArgs) -> Result<(), ClientError> {
     let Some(report) = apply(args)? else { return Ok(()) };
     report.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {}: {warning}", report.script)));
     report.refuse_dry_run(args)
 }
 
 /// Replaces `--sbatch` in `args` by what the script asks for. `None` if there is no script.
-pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
+pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, ClientError> {
     let words = std::mem::take(&mut args.sbatch);
     let Some((given, arguments)) = words.split_first() else { return Ok(None) };
-    let wrong = |line: String| CliError::Wrong(format!("{given}: {line}"));
+    let wrong = |line: String| ClientError::Wrong(format!("{given}: {line}"));
     if let Some(name) = ["no-bundle", "processes", "engine"].into_iter().find(|name| args.options.value(name).is_some())
     {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             format!("--sbatch cannot be used with --{name}"),
             "the script is a file of the job, and starts its own tasks",
         ));

@@ -12,7 +12,7 @@ use crate::settings::Variables;
 use api::options::Options;
 use api::options::entrances::SWEEP;
 use api::sweep_definition::DefinitionError;
-use client::error::CliError;
+use client::error::ClientError;
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// The command of a file that has only a `program`.
@@ -30,12 +30,12 @@ pub(crate) struct SweepFile {
 }
 
 impl SweepFile {
-    pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
-        let content = yaml::read_map_with(path, RULES).map_err(|error| CliError::Wrong(error.0))?;
+    pub(crate) fn read(path: &Path) -> Result<Self, ClientError> {
+        let content = yaml::read_map_with(path, RULES).map_err(|error| ClientError::Wrong(error.0))?;
         Self::of(path, content)
     }
 
-    fn of(path: &Path, content: Map) -> Result<Self, CliError> {
+    fn of(path: &Path, content: Map) -> Result<Self, ClientError> {
         let mut file = Self { path: path.to_owned(), ..Self::default() };
         for entry in content.entries.iter().filter(|entry| !entry.is_extension()) {
             file.add(entry).map_err(|Mistake { line, text }| file.refuse(line, &text))?;
@@ -67,7 +67,7 @@ impl SweepFile {
     }
 
     /// The command of the trials: `given`, or else that of the file. Only the macros for parameters are left in it.
-    pub(super) fn command(&self, given: &[String], variables: Variables<'_>) -> Result<Vec<String>, CliError> {
+    pub(super) fn command(&self, given: &[String], variables: Variables<'_>) -> Result<Vec<String>, ClientError> {
         let default = DEFAULT_COMMAND.map(str::to_owned);
         let words = match (given, self.command.as_slice(), &self.program) {
             ([], [], None) => {
@@ -89,12 +89,12 @@ impl SweepFile {
             .collect();
         resolved.map_err(|text| match self.content.get("command") {
             Some(entry) if given.is_empty() => self.refuse(Some(entry.line), &text),
-            _ => CliError::Wrong(text),
+            _ => ClientError::Wrong(text),
         })
     }
 
     /// Checks that a script that the key `program` names is in the directory of the sweep.
-    pub(super) fn check_program(&self, directory: &Path) -> Result<(), CliError> {
+    pub(super) fn check_program(&self, directory: &Path) -> Result<(), ClientError> {
         let is_missing = |program: &&String| {
             program.ends_with(".py") && !program.starts_with('/') && !directory.join(program).exists()
         };
@@ -131,7 +131,7 @@ impl SweepFile {
     }
 
     /// Adds the line to an error about the definition.
-    pub(super) fn locate(&self, error: &DefinitionError) -> CliError {
+    pub(super) fn locate(&self, error: &DefinitionError) -> ClientError {
         self.refuse(line_of(&self.content, &error.path), &format!("{error}; {}", error.hint))
     }
 
@@ -144,9 +144,9 @@ impl SweepFile {
         self.definition.insert(key.to_owned(), value.into());
     }
 
-    fn refuse(&self, line: Option<usize>, text: &str) -> CliError {
+    fn refuse(&self, line: Option<usize>, text: &str) -> ClientError {
         let line = line.map(|line| format!(":{line}")).unwrap_or_default();
-        CliError::Wrong(format!("{}{line}: {}", self.path.display(), text.replace('\n', " ")))
+        ClientError::Wrong(format!("{}{line}: {}", self.path.display(), text.replace('\n', " ")))
     }
 }
 

@@ -25,7 +25,7 @@ use api::levers::SweepChange;
 use api::sweep::{
     Decision, ExtendRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepLine, Sweeps,
 };
-use client::error::CliError;
+use client::error::ClientError;
 use client::submit::changes;
 use client::submit::prepare::WorkKind;
 use client::{Client, segment};
@@ -34,7 +34,7 @@ use overview::Overview;
 /// Number of times to repeat a report because the daemon was restarted.
 const REPEATS_MAX: u32 = 3;
 
-pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Printer) -> Result<Exit, ClientError> {
     match command {
         SweepCommand::Start(args) => start::start(client, &args, output).await,
         SweepCommand::List(args) => list(client, &args, output).await,
@@ -66,11 +66,11 @@ pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Pri
 
 /// Finds a sweep by its id, a prefix or its name. Later requests of a command use the id, because a newer sweep may get
 /// the same name.
-async fn details(client: &mut Client, sweep: &str) -> Result<SweepDetails, CliError> {
+async fn details(client: &mut Client, sweep: &str) -> Result<SweepDetails, ClientError> {
     client.get(&format!("/sweeps/{}", segment(sweep))).await
 }
 
-async fn change(client: &mut Client, sweep: &str, verb: &str, request: &impl Serialize) -> Result<Done, CliError> {
+async fn change(client: &mut Client, sweep: &str, verb: &str, request: &impl Serialize) -> Result<Done, ClientError> {
     client.post(&format!("/sweeps/{}/{verb}", segment(sweep)), request).await
 }
 
@@ -84,7 +84,7 @@ fn last_round(sweep: &SweepDetails) -> &str {
     sweep.rounds.last().unwrap_or(&sweep.line.id)
 }
 
-async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Result<Exit, CliError> {
+async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Result<Exit, ClientError> {
     let query = args.of.query(&mut client, &[("limit", args.limit.to_string())]).await?;
     let sweeps: Sweeps = client.get(&format!("/sweeps{query}")).await?;
     let row = |sweep: &SweepLine| {
@@ -111,7 +111,7 @@ async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Resu
     Ok(Exit::Done)
 }
 
-async fn resume(mut client: Client, args: &SweepResumeArgs, output: Printer) -> Result<Exit, CliError> {
+async fn resume(mut client: Client, args: &SweepResumeArgs, output: Printer) -> Result<Exit, ClientError> {
     let sweep = details(&mut client, &args.name.sweep).await?;
     let (options, job) = changed_trials(&mut client, &sweep, &args.options, args.fresh.as_deref(), output).await?;
     let mut request = ResumeRequest { failed: args.failed, restart: args.restart, options, ..ResumeRequest::default() };
@@ -122,7 +122,7 @@ async fn resume(mut client: Client, args: &SweepResumeArgs, output: Printer) -> 
     watch::announce(client, &sweep.line.id, (&done, &done.done), args.then, output).await
 }
 
-async fn extend(mut client: Client, args: &SweepExtendArgs, output: Printer) -> Result<Exit, CliError> {
+async fn extend(mut client: Client, args: &SweepExtendArgs, output: Printer) -> Result<Exit, ClientError> {
     let sweep = details(&mut client, &args.name.sweep).await?;
     let (options, _) = changed_trials(&mut client, &sweep, &args.options, None, output).await?;
     let (request, sweep) =
@@ -138,12 +138,12 @@ async fn changed_trials(
     given: &api::options::Options,
     dir: Option<&std::path::Path>,
     output: Printer,
-) -> Result<(Vec<String>, api::submit::SubmitRequest), CliError> {
+) -> Result<(Vec<String>, api::submit::SubmitRequest), ClientError> {
     let mut job = changes::asked_for(&client.get::<JobDetails>(&format!("/jobs/{}", last_round(sweep))).await?)?;
     Ok((changes::change(client, &mut job, given, dir, WorkKind::Sweep, output.is_json()).await?.words(), job))
 }
 
-async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> Result<Exit, CliError> {
+async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = ReportRequest { step: args.step, value: Some(args.value), best: None, mean: None, log: true };
     let response = match std::env::var("FNODE_JOB_ID").ok().filter(|job| !job.is_empty()) {
         Some(job) => send_report(&mut client, &job, &request).await?,
@@ -154,7 +154,7 @@ async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> 
 }
 
 /// A trial outlives the daemon, so it waits for the next one.
-async fn send_report(client: &mut Client, job: &str, request: &ReportRequest) -> Result<ReportResponse, CliError> {
+async fn send_report(client: &mut Client, job: &str, request: &ReportRequest) -> Result<ReportResponse, ClientError> {
     let mut repeats = 0;
     loop {
         match client.post(&format!("/jobs/{}/reports", segment(job)), request).await {

@@ -12,7 +12,7 @@ use api::sweep::{
     ParameterInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts, TrialInfo, TrialQuery, TrialStatus,
 };
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::clean;
 use client::report::counted;
 
@@ -32,7 +32,7 @@ pub(super) struct Overview {
 }
 
 impl Overview {
-    pub(super) async fn read(client: &mut Client, sweep: SweepDetails) -> Result<Self, CliError> {
+    pub(super) async fn read(client: &mut Client, sweep: SweepDetails) -> Result<Self, ClientError> {
         let SweepLine { id, trials: counts, .. } = &sweep.line;
         let first = |state, limit| TrialQuery { state: Some(state), limit: Some(limit), ..TrialQuery::default() };
         let (mut running, mut first_failed) = (Vec::new(), None);
@@ -101,7 +101,7 @@ impl Overview {
 }
 
 /// Says how many trials of an ended sweep did not have to run. It reads only the first page of each round.
-async fn reused(client: &mut Client, sweep: &SweepDetails) -> Result<Option<String>, CliError> {
+async fn reused(client: &mut Client, sweep: &SweepDetails) -> Result<Option<String>, ClientError> {
     let (mut count, mut is_partial) = (0, false);
     for round in sweep.rounds.iter().filter(|_| sweep.line.ended_unix_ms.is_some()) {
         let job: JobDetails = client.get(&format!("/jobs/{round}")).await?;

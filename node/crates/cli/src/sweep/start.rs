@@ -15,14 +15,14 @@ use crate::submit::{self, Submitted};
 use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
 use api::sweep_definition;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::counted;
 use client::submit::prepare::WorkKind;
 
 /// Number of trials that `--dry-run` shows.
 const SAMPLES: u32 = 10;
 
-pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Printer) -> Result<Exit, ClientError> {
     let mut file = SweepFile::read(&args.file)?;
     file.replace("max_trials", args.max_trials.map(u64::from));
     file.replace("max_concurrent", args.max_concurrent.map(u64::from));
@@ -58,7 +58,7 @@ pub(crate) fn checked(
     file: &SweepFile,
     args: &mut SubmitArgs,
     samples: u32,
-) -> Result<(Value, SweepPreview), CliError> {
+) -> Result<(Value, SweepPreview), ClientError> {
     let dir = args.dir();
     let command = file.command(&args.command, &|name| std::env::var(name).ok())?;
     let command = connect_wandb(command, dir);

@@ -16,7 +16,7 @@ use crate::output::tracking::shown;
 use crate::output::{ColumnRank, Printer, fields, ranked_table, say, screen};
 use api::error::ErrorBody;
 use api::sweep::{SweepDetails, TrialInfo, TrialPage, TrialQuery, TrialSort, TrialStatus};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, query};
 
 /// Number of trials per request of an export.
@@ -37,7 +37,7 @@ const EXPORTED: [(&str, ColumnKind); 10] = [
 
 type TrialParams = BTreeMap<String, Value>;
 
-pub(super) async fn page(client: &mut Client, id: &str, wanted: &TrialQuery) -> Result<TrialPage, CliError> {
+pub(super) async fn page(client: &mut Client, id: &str, wanted: &TrialQuery) -> Result<TrialPage, ClientError> {
     let pairs = [
         ("sort", word(wanted.sort)),
         ("state", word(wanted.state)),
@@ -47,7 +47,7 @@ pub(super) async fn page(client: &mut Client, id: &str, wanted: &TrialQuery) -> 
     client.get(&format!("/sweeps/{id}/trials{}", query(&pairs))).await
 }
 
-pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Printer) -> Result<Exit, ClientError> {
     let sweep = details(&mut client, &args.name.sweep).await?;
     let wanted =
         TrialQuery { state: args.state, offset: args.offset, limit: Some(args.limit), sort: TrialSort::Number };
@@ -63,7 +63,7 @@ pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Pri
     Ok(Exit::Done)
 }
 
-pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Printer) -> Result<Exit, ClientError> {
     let details = details(&mut client, &args.name.sweep).await?;
     let sweep = &details.line;
     let wanted = TrialQuery { sort: TrialSort::Best, limit: Some(args.limit), ..TrialQuery::default() };
@@ -75,7 +75,7 @@ pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Print
             Some(_) if !details.warning.is_empty() => details.warning.clone(),
             Some(_) => format!("see fnode sweep show {}", sweep.id),
         };
-        return Err(CliError::Refused(ErrorBody::not_found(
+        return Err(ClientError::Refused(ErrorBody::not_found(
             format!("no trial of sweep {} has a result", sweep.id),
             hint,
         )));
@@ -96,7 +96,7 @@ pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Print
     output.finish(&page, |_| table + &fields(&rows))
 }
 
-pub(super) async fn export(mut client: Client, args: &SweepExportArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn export(mut client: Client, args: &SweepExportArgs, output: Printer) -> Result<Exit, ClientError> {
     let id = details(&mut client, &args.name.sweep).await?.line.id;
     let mut target = ExportTarget::open(&args.out)?;
     let mut spool = Spool::new(EXPORTED.map(|(name, kind)| SheetColumn { name: name.to_owned(), kind }).into())?;

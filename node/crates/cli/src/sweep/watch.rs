@@ -16,7 +16,7 @@ use crate::output::time::length;
 use crate::output::{Printer, for_people, say, write_out};
 use api::sweep::{SweepDetails, SweepLine, SweepStatus, TrialCounts};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Seconds between two requests for the progress, and between two requests for the end only.
 const WATCH_S: u64 = 1;
@@ -44,7 +44,7 @@ pub(super) async fn announce(
     (result, text): (&impl Serialize, &str),
     then: SweepFollowArgs,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     if !then.watch && !then.wait {
         return output.finish(result, |_| text.to_owned());
     }
@@ -55,7 +55,7 @@ pub(super) async fn announce(
     if then.watch { watch(client, sweep, output).await } else { wait(client, sweep, None, output).await }
 }
 
-pub(super) async fn watch(client: Client, sweep: &str, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn watch(client: Client, sweep: &str, output: Printer) -> Result<Exit, ClientError> {
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     let has_screen = std::io::stdout().is_terminal() && !is_dumb && !output.is_json();
     let progress = if has_screen { ProgressMode::Screen { lines: 0 } } else { ProgressMode::Lines { last: None } };
@@ -67,7 +67,7 @@ pub(super) async fn wait(
     sweep: &str,
     limit: Option<Duration>,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     follow(client, sweep, ProgressMode::Hidden, limit.unwrap_or(Duration::MAX), output).await
 }
 
@@ -77,7 +77,7 @@ async fn follow(
     mut progress: ProgressMode,
     limit: Duration,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let id = details(&mut client, sweep).await?.line.id;
     let ended = tokio::time::timeout(limit, until_ended(&mut client, &id, &mut progress, output));
     let sweep = match interruptible(ended).await {
@@ -106,7 +106,7 @@ async fn until_ended(
     id: &str,
     progress: &mut ProgressMode,
     output: Printer,
-) -> Result<SweepDetails, CliError> {
+) -> Result<SweepDetails, ClientError> {
     loop {
         match update(client, id, progress, output).await {
             Ok(Some(sweep)) => return Ok(sweep),
@@ -123,7 +123,7 @@ async fn update(
     id: &str,
     progress: &mut ProgressMode,
     output: Printer,
-) -> Result<Option<SweepDetails>, CliError> {
+) -> Result<Option<SweepDetails>, ClientError> {
     let sweep = details(client, id).await?;
     if !matches!(sweep.line.state, SweepStatus::Running | SweepStatus::Paused) {
         return Ok(Some(sweep));
@@ -137,7 +137,7 @@ async fn update(
 
 impl ProgressMode {
     /// Redraws the overview on a terminal. Otherwise prints a line when the state or the counts change.
-    async fn show(&mut self, client: &mut Client, sweep: SweepDetails, output: Printer) -> Result<(), CliError> {
+    async fn show(&mut self, client: &mut Client, sweep: SweepDetails, output: Printer) -> Result<(), ClientError> {
         match self {
             Self::Hidden => Ok(()),
             Self::Screen { lines } => {
@@ -157,7 +157,7 @@ impl ProgressMode {
         }
     }
 
-    fn finish(self, overview: &Overview, output: Printer) -> Result<(), CliError> {
+    fn finish(self, overview: &Overview, output: Printer) -> Result<(), ClientError> {
         match self {
             Self::Hidden => output.print(&overview.sweep, |_| overview.summary(output)),
             _ if output.is_json() => output.print_json_line(&overview.sweep),

@@ -20,18 +20,23 @@ use api::version::{
 };
 use blobs::{PackError, PackProgress, survey_data};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::find_job::find_job;
 use client::named_user;
 use client::project;
 use client::report::bar;
 use client::submit::bundle;
 
-pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, output: Printer) -> Result<(), CliError> {
+pub(super) async fn add(
+    client: &mut Client,
+    kind: AssetKind,
+    args: AddArgs,
+    output: Printer,
+) -> Result<(), ClientError> {
     let AddArgs { name, source, from_job, pattern, aliases, project, share, notes } = args;
     let is_unnamed = name.starts_with(SCHEME);
     if is_unnamed == (source.is_some() || from_job.is_some()) {
-        return Err(CliError::usage(
+        return Err(ClientError::usage(
             "give a name and a source",
             "write NAME SOURCE, NAME --from-job JOB, or hf://OWNER/NAME",
         ));
@@ -58,7 +63,7 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
         let typed = Vec::from_iter(Some(source).filter(|path| !path.is_empty()));
         request.path = crate::jobs::typed_paths::resolve(client, &request.job, &typed).await?.paths.concat();
     } else if source.starts_with(SCHEME) {
-        let address = HubAddress::parse(&source).map_err(CliError::Wrong)?;
+        let address = HubAddress::parse(&source).map_err(ClientError::Wrong)?;
         let address = if pattern.is_empty() { address } else { HubAddress { pattern, ..address } };
         let to = hub::Destination { name: (!is_unnamed).then_some(name), request, is_shared: share, is_project_given };
         let added = hub::add(client, kind, &address, to).await?;
@@ -71,7 +76,7 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
         let staging = downloaded.insert(Staging::open(&source)?);
         let is_bucket = proto::model::place::Place::is_bucket_url(&source);
         let path = if is_bucket {
-            let place = proto::model::place::Place::parse(&source).map_err(CliError::Wrong)?;
+            let place = proto::model::place::Place::parse(&source).map_err(ClientError::Wrong)?;
             bucket::download(&place, &pattern, client.home().join("storage.env"), staging, is_quiet).await?
         } else {
             download::download(&source, staging, is_quiet).await?
@@ -94,7 +99,7 @@ pub(super) async fn register(
     client: &mut Client,
     of_name: &str,
     request: &AddVersionRequest,
-) -> Result<AddVersionResponse, CliError> {
+) -> Result<AddVersionResponse, ClientError> {
     loop {
         match client.post(&format!("{of_name}/versions"), request).await {
             Err(error) if error.has_code(ErrorCode::Timeout) => {}
@@ -108,7 +113,7 @@ pub(super) async fn second_copy(
     kind: AssetKind,
     mut added: AddVersionResponse,
     is_quiet: bool,
-) -> Result<AddVersionResponse, CliError> {
+) -> Result<AddVersionResponse, ClientError> {
     let name = full_name(&added.project, &added.name);
     let (bar, of_version) = (bar("second copy", is_quiet), route(kind, &format!("{name}@{}", added.version.hash)));
     while added.is_copying {
@@ -118,7 +123,7 @@ pub(super) async fn second_copy(
     Ok(added)
 }
 
-fn print(kind: AssetKind, added: &AddVersionResponse, output: Printer) -> Result<(), CliError> {
+fn print(kind: AssetKind, added: &AddVersionResponse, output: Printer) -> Result<(), ClientError> {
     output.print(added, |added| {
         let name = crate::output::lineage::name_here(&added.project, &added.name);
         let note = if added.is_new { "" } else { " (it already has this content)" };
@@ -139,23 +144,24 @@ pub(super) async fn store(
     path: &Path,
     pattern: &str,
     is_quiet: bool,
-) -> Result<String, CliError> {
+) -> Result<String, ClientError> {
     if let Some(bundle) = import(client, route, path, pattern, is_quiet).await? {
         return Ok(bundle);
     }
     let (bar, free) = (bar("hashing", is_quiet), bundle::free_bytes(client.home()));
-    let parsed = Pattern::parse(pattern).map_err(|error| CliError::Wrong(error.to_string()))?;
+    let parsed = Pattern::parse(pattern).map_err(|error| ClientError::Wrong(error.to_string()))?;
     let progress = |PackProgress { bytes_done, bytes_total, .. }| {
         bar.set_length(bytes_total);
         bar.set_position(bytes_done);
     };
     let surveyed = survey_data(path, &parsed, &client::directory::user_cache::cache_file(path), free, progress)
         .map_err(|error| match error {
-            PackError::Empty(_) => {
-                CliError::usage(format!("{} has no files to add", path.display()), "check --pattern and .fnodeignore")
-            }
+            PackError::Empty(_) => ClientError::usage(
+                format!("{} has no files to add", path.display()),
+                "check --pattern and .fnodeignore",
+            ),
             PackError::NotFound(_) => {
-                CliError::usage(format!("{} does not exist", path.display()), "give a file, a directory or a URL")
+                ClientError::usage(format!("{} does not exist", path.display()), "give a file, a directory or a URL")
             }
             error => error.into(),
         })?;
@@ -174,7 +180,7 @@ async fn import(
     path: &Path,
     pattern: &str,
     is_quiet: bool,
-) -> Result<Option<String>, CliError> {
+) -> Result<Option<String>, ClientError> {
     let absolute = std::path::absolute(path).ok().and_then(|path| path.into_os_string().into_string().ok());
     let (Some(path), Ok(meta)) = (absolute, path.metadata()) else { return Ok(None) };
     let request = ImportRequest { path, device: meta.dev(), inode: meta.ino(), pattern: pattern.to_owned() };
@@ -183,7 +189,7 @@ async fn import(
         match client.post::<ImportResponse>(&format!("{route}/imports"), &request).await {
             Ok(response) if advance(&bar, response.progress) => return Ok(Some(response.bundle)),
             Ok(_) => {}
-            Err(CliError::Refused(body)) if body.code != ErrorCode::DiskFull => return Ok(None),
+            Err(ClientError::Refused(body)) if body.code != ErrorCode::DiskFull => return Ok(None),
             Err(error) => return Err(error),
         }
     }

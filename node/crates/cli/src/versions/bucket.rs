@@ -14,7 +14,7 @@ use proto::version::Pattern;
 use super::download::Staging;
 use crate::output::say;
 use api::error::{ErrorBody, ErrorCode};
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::bar;
 
 const AT_ONCE: usize = 8;
@@ -27,9 +27,10 @@ pub(super) async fn download(
     of_node: PathBuf,
     staging: &Staging,
     is_quiet: bool,
-) -> Result<PathBuf, CliError> {
-    let failed = |error: StorageError| CliError::Refused(ErrorBody::new(ErrorCode::Unreachable, error.to_string(), ""));
-    let pattern = Pattern::parse(pattern).map_err(|error| CliError::Wrong(error.to_string()))?;
+) -> Result<PathBuf, ClientError> {
+    let failed =
+        |error: StorageError| ClientError::Refused(ErrorBody::new(ErrorCode::Unreachable, error.to_string(), ""));
+    let pattern = Pattern::parse(pattern).map_err(|error| ClientError::Wrong(error.to_string()))?;
     // The user then means another store than the node. Their keys and end points must not be mixed.
     let has_own_store = place.account_variables().iter().any(|name| std::env::var_os(name).is_some());
     // Only the owner of the node can open the file.
@@ -37,7 +38,7 @@ pub(super) async fn download(
     let credentials = Credentials::read(&if is_used { of_node } else { PathBuf::new() });
     let patience = Patience::new(OUTAGE_MAX, Box::new(|line| say(&format!("fnode: {line}"))));
     let objects =
-        Objects::new(credentials.map_err(|error| CliError::Wrong(error.to_string()))?).with_patience(patience);
+        Objects::new(credentials.map_err(|error| ClientError::Wrong(error.to_string()))?).with_patience(patience);
     let mut all = objects.foreign(place).await.map_err(failed)?;
     all.retain(|object| object.path.is_empty() || pattern.matches(&object.path));
     let (files, bar) = (staging.empty("files")?, bar("downloading", is_quiet));
@@ -54,12 +55,17 @@ pub(super) async fn download(
             objects.read_foreign(place, object, have, take).await.map_err(failed)?;
         }
         let linked = fs::create_dir_all(path.parent().unwrap_or(&files)).and_then(|()| fs::hard_link(part, &path));
-        linked.map_err(|source| CliError::File { verb: "create", path, source, remedy: "leave it out with --pattern" })
+        linked.map_err(|source| ClientError::File {
+            verb: "create",
+            path,
+            source,
+            remedy: "leave it out with --pattern",
+        })
     };
     futures::stream::iter(&all).map(|object| fetch(object)).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     bar.finish_and_clear();
     match all.as_slice() {
-        [] => Err(CliError::usage(format!("{place} has no files to add"), "check the path and --pattern")),
+        [] => Err(ClientError::usage(format!("{place} has no files to add"), "check the path and --pattern")),
         [one] if one.path.is_empty() => Ok(path_of(one)),
         _ => Ok(files),
     }

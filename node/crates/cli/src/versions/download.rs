@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use api::error::{ErrorBody, ErrorCode};
 use client::directory::user_cache::cache_file;
-use client::error::CliError;
+use client::error::ClientError;
 use client::report::bar;
 
 const REDIRECTS_MAX: usize = 10;
@@ -30,7 +30,7 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    pub(super) fn open(source: &str) -> Result<Self, CliError> {
+    pub(super) fn open(source: &str) -> Result<Self, ClientError> {
         let dir = cache_file(Path::new(&ContentId::of(source.as_bytes()).to_string())).with_extension("download");
         let mut staging = Self { dir, lock: None };
         // Some network file systems have no locks.
@@ -45,15 +45,15 @@ impl Staging {
     }
 
     /// An empty directory in it.
-    pub(super) fn empty(&self, name: &str) -> Result<PathBuf, CliError> {
+    pub(super) fn empty(&self, name: &str) -> Result<PathBuf, ClientError> {
         let dir = self.dir.join(name);
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir(&dir).map(|()| dir).map_err(|source| self.unwritable(source))
     }
 
-    pub(super) fn unwritable(&self, source: std::io::Error) -> CliError {
+    pub(super) fn unwritable(&self, source: std::io::Error) -> ClientError {
         let remedy = "free some space, or set XDG_CACHE_HOME to another disk";
-        CliError::File { verb: "write to", path: self.dir.clone(), source, remedy }
+        ClientError::File { verb: "write to", path: self.dir.clone(), source, remedy }
     }
 
     pub(super) fn remove(self) {
@@ -70,14 +70,14 @@ pub(super) fn without_secrets(url: &str) -> String {
 }
 
 /// Returns the path of the downloaded file.
-pub(super) async fn download(url: &str, staging: &Staging, is_quiet: bool) -> Result<PathBuf, CliError> {
+pub(super) async fn download(url: &str, staging: &Staging, is_quiet: bool) -> Result<PathBuf, ClientError> {
     let failed = |why: String| {
         let message = format!("cannot download {}: {why}", without_secrets(url));
-        CliError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, "check the URL, or repeat the command"))
+        ClientError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, "check the URL, or repeat the command"))
     };
     let uri = url.parse::<Url>().ok().filter(|uri| matches!(uri.scheme(), "http" | "https"));
     let uri = uri.ok_or_else(|| {
-        CliError::usage("the source is not an http, https, hf, s3, gs or az URL", "download it first")
+        ClientError::usage("the source is not an http, https, hf, s3, gs or az URL", "download it first")
     })?;
     let dir = &staging.dir;
     let path = dir.join(file_name(uri.path()).unwrap_or_else(|| "data".to_owned()));

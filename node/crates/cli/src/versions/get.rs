@@ -19,7 +19,7 @@ use crate::args::GetVersionArgs;
 use crate::output::Printer;
 use api::version::{UseRequest, UseResponse, VersionInfo, full_name};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::place::{Failures, check_free, create, file_error, make_directory, make_room};
 use client::report::bar;
 use client::report::clean;
@@ -41,7 +41,7 @@ pub(super) async fn get(
     kind: AssetKind,
     args: &GetVersionArgs,
     output: Printer,
-) -> Result<(), CliError> {
+) -> Result<(), ClientError> {
     output.print(&fetch(client, kind, args, output.is_json()).await?, |got| {
         let (verb, files) = (if got.is_link { "linked" } else { "copied" }, counted(got.files, "file"));
         format!("{verb} {files}, {} of {}@{} to {}", ByteSize(got.total_bytes), got.name, got.version.label, got.dir)
@@ -53,7 +53,7 @@ pub(super) async fn fetch(
     kind: AssetKind,
     args: &GetVersionArgs,
     is_quiet: bool,
-) -> Result<Got, CliError> {
+) -> Result<Got, ClientError> {
     args.to.as_deref().map(check_free).transpose()?;
     let request =
         UseRequest { pattern: args.pattern.clone().unwrap_or_default(), job: calling_job(), record_only: false };
@@ -94,11 +94,11 @@ pub(super) async fn fetch(
 }
 
 /// The verified list of files.
-async fn manifest(client: &mut Client, hash: &str, pattern: &str) -> Result<Manifest, CliError> {
+async fn manifest(client: &mut Client, hash: &str, pattern: &str) -> Result<Manifest, ClientError> {
     let bytes = client.get_bytes(&format!("/blobs/{hash}")).await?;
     let files = codec::decode::<Manifest>(&bytes).ok().filter(|_| ContentId::of(&bytes).to_string() == hash);
     let mut files = files.ok_or_else(|| client.broken("returned an invalid list of files".to_owned()))?;
-    let pattern = Pattern::parse(pattern).map_err(|error| CliError::Wrong(error.to_string()))?;
+    let pattern = Pattern::parse(pattern).map_err(|error| ClientError::Wrong(error.to_string()))?;
     files.files.retain(|file| pattern.matches(&file.path));
     Ok(files)
 }
@@ -119,7 +119,7 @@ async fn copy(
     from: &Path,
     to: &Path,
     bar: &ProgressBar,
-) -> Result<Failures, CliError> {
+) -> Result<Failures, ClientError> {
     make_directory(to).map_err(|source| file_error(to, source))?;
     bar.set_length(files.total_bytes());
     let (mut failures, mut inodes) = (Failures::default(), BTreeSet::new());
@@ -153,7 +153,7 @@ async fn write(
     from: &Path,
     path: &Path,
     bar: &ProgressBar,
-) -> Result<io::Result<()>, CliError> {
+) -> Result<io::Result<()>, ClientError> {
     let is_complete = |content: ContentId, size| {
         path.symlink_metadata().is_ok_and(|meta| meta.is_file() && meta.len() == size)
             && File::open(path)
@@ -187,7 +187,7 @@ async fn fill(
     from: &Path,
     mut file: File,
     bar: &ProgressBar,
-) -> Result<io::Result<()>, CliError> {
+) -> Result<io::Result<()>, ClientError> {
     let (mut hasher, mut written) = (blake3::Hasher::new(), Ok(()));
     let mut write = |bytes: &[u8]| {
         hasher.update(bytes);

@@ -21,7 +21,7 @@ use api::error::{ErrorBody, ErrorCode};
 use api::people::ProjectMembers;
 use api::version::hub::{HubAddress, HubCopies, HubCopy, is_commit};
 use api::version::{AddVersionRequest, AddVersionResponse, AssetDetails, full_name};
-use client::error::{CliError, plain};
+use client::error::{ClientError, plain};
 use client::named_user;
 use client::{Client, segment};
 
@@ -54,7 +54,7 @@ struct Import<'a> {
     wanted: HubCopy,
 }
 
-pub(super) async fn commit(client: &mut Client, kind: AssetKind, address: &HubAddress) -> Result<String, CliError> {
+pub(super) async fn commit(client: &mut Client, kind: AssetKind, address: &HubAddress) -> Result<String, ClientError> {
     Ok(Import::begin(client, kind, address).await?.wanted.commit)
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn provide(
     kind: AssetKind,
     address: &HubAddress,
     project: &str,
-) -> Result<HubCopy, CliError> {
+) -> Result<HubCopy, ClientError> {
     let request = AddVersionRequest { user: named_user(), project: project.to_owned(), ..AddVersionRequest::default() };
     let to = Destination { request, ..Destination::default() };
     let import = Import::begin(client, kind, address).await?;
@@ -92,7 +92,7 @@ pub(super) async fn add(
     kind: AssetKind,
     address: &HubAddress,
     to: Destination,
-) -> Result<AddVersionResponse, CliError> {
+) -> Result<AddVersionResponse, ClientError> {
     let AddVersionRequest { user, job, project, .. } = to.request.clone();
     let plain = AddVersionRequest { user, job, project: project.clone(), ..Default::default() };
     let takes_any = to.name.is_none() && !to.is_shared && !to.is_project_given && to.request == plain;
@@ -114,7 +114,7 @@ pub(super) async fn add(
 
 impl<'a> Import<'a> {
     /// Finds the commit.
-    async fn begin(client: &'a mut Client, kind: AssetKind, address: &HubAddress) -> Result<Self, CliError> {
+    async fn begin(client: &'a mut Client, kind: AssetKind, address: &HubAddress) -> Result<Self, ClientError> {
         let HubAddress { repository, revision, pattern } = address.clone();
         let wanted = HubCopy { repository, revision, pattern, ..HubCopy::default() };
         let mut import = Self { client, kind, copies: Vec::new(), wanted };
@@ -124,7 +124,7 @@ impl<'a> Import<'a> {
         (import.wanted.commit, import.wanted.is_restricted, import.wanted.facts) = match known {
             Some(known) if is_commit(&address.revision) => known,
             known => match (import.ask("resolve", json!({})).await, known) {
-                (Err(CliError::Refused(ErrorBody { message, .. })), Some(known)) => {
+                (Err(ClientError::Refused(ErrorBody { message, .. })), Some(known)) => {
                     say(&format!("fnode: warning: {message}; the cluster's copy of commit {:.8} is used", known.0));
                     known
                 }
@@ -139,13 +139,13 @@ impl<'a> Import<'a> {
         mut self,
         to: Destination,
         takes_any: bool,
-    ) -> Result<(HubCopy, Option<AddVersionResponse>), CliError> {
+    ) -> Result<(HubCopy, Option<AddVersionResponse>), ClientError> {
         let (pinned, mut has_waited) = (self.pinned(), false);
         let (mut holder, mut turn) = (self.client.another(), None);
         while pinned.choose(&self.copies).is_none() && turn.is_none() {
             match holder.send_bytes(Method::POST, &self.route("hub-turns"), "application/json", Vec::new().into()).await
             {
-                Err(CliError::Refused(body)) if body.code == ErrorCode::Busy => {
+                Err(ClientError::Refused(body)) if body.code == ErrorCode::Busy => {
                     if !std::mem::replace(&mut has_waited, true) {
                         say(&format!("fnode: {}; waiting until that command ends", body.message));
                     }
@@ -184,12 +184,12 @@ impl<'a> Import<'a> {
         format!("{}/{end}", route(self.kind, &self.wanted.address().to_string()))
     }
 
-    async fn read_copies(&mut self) -> Result<(), CliError> {
+    async fn read_copies(&mut self) -> Result<(), ClientError> {
         self.copies = self.client.get::<HubCopies>(&self.route("hub-copies")).await?.copies;
         Ok(())
     }
 
-    async fn record(&mut self, name: String, hash: String) -> Result<HubCopy, CliError> {
+    async fn record(&mut self, name: String, hash: String) -> Result<HubCopy, ClientError> {
         let copy = HubCopy { name, hash, ..self.wanted.clone() };
         let meant = copy.address().choose(&self.copies);
         // The record of an earlier release lacks these facts.
@@ -202,7 +202,7 @@ impl<'a> Import<'a> {
         self.client.post(&self.route("hub-copies"), &copy).await
     }
 
-    async fn check_decision(&mut self, to: &Destination) -> Result<(), CliError> {
+    async fn check_decision(&mut self, to: &Destination) -> Result<(), ClientError> {
         let (kind, address, project) = (self.kind, self.wanted.address(), &to.request.project);
         let members = format!("/projects/{}/members", segment(project));
         if !self.wanted.is_restricted
@@ -214,35 +214,35 @@ impl<'a> Import<'a> {
         let message = format!("{address} is gated or private, and all users of the cluster could read its copy");
         let hint =
             format!("run fnode {kind} add {address} with --project and a closed project, or with --share for all");
-        Err(CliError::Refused(ErrorBody::new(ErrorCode::Forbidden, message, hint)))
+        Err(ClientError::Refused(ErrorBody::new(ErrorCode::Forbidden, message, hint)))
     }
 
-    async fn list(&self) -> Result<Vec<HubFile>, CliError> {
-        let pattern = Pattern::parse(&self.wanted.pattern).map_err(|error| CliError::Wrong(error.to_string()))?;
+    async fn list(&self) -> Result<Vec<HubFile>, ClientError> {
+        let pattern = Pattern::parse(&self.wanted.pattern).map_err(|error| ClientError::Wrong(error.to_string()))?;
         let mut files: Vec<HubFile> = self.ask("list", json!({})).await?;
         files.retain(|file| pattern.matches(&file.path));
         if files.is_empty() {
-            return Err(CliError::usage(format!("{} has no files", self.wanted.address()), "check the pattern"));
+            return Err(ClientError::usage(format!("{} has no files", self.wanted.address()), "check the pattern"));
         }
         Ok(files)
     }
 
     /// Those of `files` that a copy does not have with the same size.
-    async fn lacking<'f>(&mut self, copy: &HubCopy, files: &[&'f HubFile]) -> Result<Vec<&'f HubFile>, CliError> {
+    async fn lacking<'f>(&mut self, copy: &HubCopy, files: &[&'f HubFile]) -> Result<Vec<&'f HubFile>, ClientError> {
         let listed = list_files(self.client, &route(self.kind, &copy.reference()), String::new()).await?;
         let sizes: BTreeMap<_, _> = listed.files.into_iter().map(|file| (file.path, file.size_bytes)).collect();
         Ok(files.iter().copied().filter(|file| sizes.get(&file.path) != Some(&file.size)).collect())
     }
 
     /// The usual copy of the commit, if it has all files that the pattern chooses.
-    async fn copy_with(&mut self, files: &[HubFile]) -> Result<Option<HubCopy>, CliError> {
+    async fn copy_with(&mut self, files: &[HubFile]) -> Result<Option<HubCopy>, ClientError> {
         let usual = HubAddress { pattern: String::new(), ..self.pinned() };
         let Some(copy) = usual.choose(&self.copies).cloned() else { return Ok(None) };
         Ok(self.lacking(&copy, &Vec::from_iter(files)).await?.is_empty().then_some(copy))
     }
 
     /// Directories with other copies that may have some of the files. A new commit often changes only a text.
-    async fn earlier(&mut self, files: &[HubFile], staging: &Staging) -> Result<Vec<PathBuf>, CliError> {
+    async fn earlier(&mut self, files: &[HubFile], staging: &Staging) -> Result<Vec<PathBuf>, ClientError> {
         let (mut copies, mut missing, mut found) = (self.copies.clone(), Vec::from_iter(files), Vec::new());
         copies.sort_by_key(|copy| (copy.commit == self.wanted.commit, copy.unix_ms));
         let dir = staging.empty("earlier")?;
@@ -267,7 +267,7 @@ impl<'a> Import<'a> {
     }
 
     /// Returns the id of the manifest.
-    async fn download(&mut self, files: &[HubFile], staging: &Staging) -> Result<String, CliError> {
+    async fn download(&mut self, files: &[HubFile], staging: &Staging) -> Result<String, ClientError> {
         let (address, size) = (self.wanted.address(), ByteSize(files.iter().map(|file| file.size).sum()));
         say(&format!("fnode: fetching {address} for the cluster: commit {:.8}, {size}", self.wanted.commit));
         let (earlier, to) = (self.earlier(files, staging).await?, staging.empty("files")?);
@@ -276,14 +276,14 @@ impl<'a> Import<'a> {
         add::store(self.client, &route(self.kind, &address.name()), &to, "", false).await
     }
 
-    async fn register(&mut self, to: Destination, bundle: String) -> Result<AddVersionResponse, CliError> {
+    async fn register(&mut self, to: Destination, bundle: String) -> Result<AddVersionResponse, ClientError> {
         let request = AddVersionRequest { bundle, source: self.pinned().to_string(), ..to.request };
         let name = to.name.unwrap_or_else(|| self.pinned().name());
         add::register(self.client, &route(self.kind, &name), &request).await
     }
 
     /// Runs a function of `hub_client.py`.
-    async fn ask<T: DeserializeOwned>(&self, function: &str, arguments: Value) -> Result<T, CliError> {
+    async fn ask<T: DeserializeOwned>(&self, function: &str, arguments: Value) -> Result<T, ClientError> {
         let request = json!({"function": function, "kind": self.kind, "copy": self.wanted, "arguments": arguments});
         let run = async {
             let mut python = tokio::process::Command::new("python3");
@@ -299,7 +299,7 @@ impl<'a> Import<'a> {
         let answer: std::io::Result<Result<T, (String, String)>> = run.await;
         answer.unwrap_or_else(broken).map_err(|(why, hint)| {
             let message = format!("cannot get {}: {why}", self.wanted.address());
-            CliError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, hint))
+            ClientError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, hint))
         })
     }
 }

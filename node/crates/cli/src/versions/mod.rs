@@ -17,7 +17,7 @@ use super::exit::Exit;
 use super::output::{Printer, print_done};
 use api::Done;
 use api::version::{AssetDetails, AssetInfo, Assets, ChangeAssetRequest, TransferProgress, VersionFiles, VersionInfo};
-use client::error::CliError;
+use client::error::ClientError;
 use client::{Client, query, segment};
 
 pub(crate) async fn run(
@@ -25,7 +25,7 @@ pub(crate) async fn run(
     kind: AssetKind,
     command: VersionCommand,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     match command {
         VersionCommand::Add(args) => add::add(&mut client, kind, *args, output).await?,
         VersionCommand::Get(args) => get::get(&mut client, kind, &args, output).await?,
@@ -57,7 +57,7 @@ pub(crate) async fn run(
             let metadata = metadata.into_iter().flatten().collect();
             let request = ChangeAssetRequest { description, tags, metadata, ..ChangeAssetRequest::default() };
             if request == ChangeAssetRequest::default() {
-                return Err(CliError::usage("nothing would change", "give --description, --tag or --metadata"));
+                return Err(ClientError::usage("nothing would change", "give --description, --tag or --metadata"));
             }
             let asset: AssetInfo = client.json(Method::PATCH, &route(kind, &reference), Some(&request)).await?;
             output.print(&asset, |asset| format!("changed {}", asset.name))?;
@@ -70,7 +70,7 @@ pub(crate) async fn run(
         VersionCommand::Remove { reference, all, keep } => {
             if !all && keep.is_none() && Reference::parse(kind, &reference).is_ok_and(|parsed| parsed.is_name) {
                 let remedy = format!("write {reference}@VERSION, or use --keep N or --all");
-                return Err(CliError::usage(format!("{reference} names all its versions"), remedy));
+                return Err(ClientError::usage(format!("{reference} names all its versions"), remedy));
             }
             let keep = query(&[("keep", keep.map(|keep| keep.to_string()).unwrap_or_default())]);
             let done: Done = client.delete(&(route(kind, &reference) + &keep)).await?;
@@ -114,7 +114,7 @@ async fn list(
     kind: AssetKind,
     of: &super::args::ListFilter,
     search: String,
-) -> Result<Assets, CliError> {
+) -> Result<Assets, ClientError> {
     let mut all = Assets::default();
     loop {
         let after = all.assets.last().map(|last| format!("{}/{}", last.project, last.name)).unwrap_or_default();
@@ -130,7 +130,7 @@ async fn list(
     }
 }
 
-async fn list_files(client: &mut Client, route: &str, pattern: String) -> Result<VersionFiles, CliError> {
+async fn list_files(client: &mut Client, route: &str, pattern: String) -> Result<VersionFiles, ClientError> {
     let mut all = VersionFiles::default();
     loop {
         let after = all.files.last().map(|last| last.path.clone()).unwrap_or_default();

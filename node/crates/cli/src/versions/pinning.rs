@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::hub;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 const ROUTES: [&str; 7] = ["forecasts", "jobs", "sweeps", "pipelines", "services", "schedules", "workspaces"];
 /// The fields that lead to jobs. Other fields may have any JSON of the user.
@@ -31,7 +31,7 @@ pub(crate) fn pinned<'a>(
     client: &'a mut Client,
     path: &'a str,
     body: Vec<u8>,
-) -> LocalBoxFuture<'a, Result<Vec<u8>, CliError>> {
+) -> LocalBoxFuture<'a, Result<Vec<u8>, ClientError>> {
     Box::pin(async move {
         if path.split(['/', '?']).nth(1).is_some_and(|noun| ROUTES.contains(&noun))
             && str::from_utf8(&body).is_ok_and(|text| text.contains(SCHEME))
@@ -45,13 +45,13 @@ pub(crate) fn pinned<'a>(
 }
 
 /// Returns whether the request has such inputs. A dry run downloads nothing.
-pub async fn pin(client: &mut Client, request: &mut Value, is_dry: bool) -> Result<bool, CliError> {
+pub async fn pin(client: &mut Client, request: &mut Value, is_dry: bool) -> Result<bool, ClientError> {
     let (mut found, mut commits) = (Vec::new(), BTreeMap::new());
     let mut copies = Vec::new();
     mentions(request, "", &mut found);
     for Mention { text, kind, pattern, project } in found {
         let Some(start) = text.find(SCHEME) else { continue };
-        let written = HubAddress::parse(&text[start..]).map_err(CliError::Wrong)?;
+        let written = HubAddress::parse(&text[start..]).map_err(ClientError::Wrong)?;
         let address = if pattern.is_empty() { written.clone() } else { HubAddress { pattern, ..written.clone() } };
         let key = (kind, address.to_string());
         if !commits.contains_key(&key) {

@@ -21,7 +21,7 @@ use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::page;
 use crate::follow;
-use client::error::CliError;
+use client::error::ClientError;
 use client::fetch::place;
 use client::report::counted;
 use client::{Client, query, segment};
@@ -34,7 +34,7 @@ pub(super) async fn workspace(
     mut client: Client,
     command: WorkspaceCommand,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     match command {
         WorkspaceCommand::Start(args) => start::start(client, &args, output).await,
         WorkspaceCommand::List { of } => {
@@ -118,7 +118,7 @@ async fn wait(
     mut details: WorkspaceDetails,
     goes_on: fn(&WorkspaceInfo) -> bool,
     output: Printer,
-) -> Result<WorkspaceDetails, CliError> {
+) -> Result<WorkspaceDetails, ClientError> {
     let (began, mut said) = (Instant::now(), String::new());
     while goes_on(&details.workspace) && !has_warning(&details.workspace, DISK_FULL) {
         let info = &details.workspace;
@@ -139,7 +139,7 @@ async fn finish(
     goes_on: fn(&WorkspaceInfo) -> bool,
     why_not: fn(&WorkspaceInfo) -> Option<&'static str>,
     output: Printer,
-) -> Result<Exit, CliError> {
+) -> Result<Exit, ClientError> {
     let was_waiting = goes_on(&details.workspace);
     let details = wait(client, details, goes_on, output).await?;
     output.print(&details, |details| describe::summary(&details.workspace, output))?;
@@ -150,7 +150,7 @@ async fn finish(
     Ok(if was_waiting && details.workspace.state == WorkspaceStatus::Failed { Exit::Failed } else { Exit::Done })
 }
 
-async fn link(client: &mut Client, name: &str, tool: String) -> Result<WorkspaceLink, CliError> {
+async fn link(client: &mut Client, name: &str, tool: String) -> Result<WorkspaceLink, ClientError> {
     client.post(&route(name, "/links"), &WorkspaceLinkRequest { user: client::named_user(), tool }).await
 }
 
@@ -170,7 +170,7 @@ fn open(client: &Client, link: &WorkspaceLink, only_prints: bool, output: Printe
     }
 }
 
-async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output: Printer) -> Result<Exit, CliError> {
+async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output: Printer) -> Result<Exit, ClientError> {
     place::check_free(&to)?;
     if save.is_empty() {
         let details = client.post(&route(name, "/saves"), &()).await?;
@@ -202,10 +202,10 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
     output.finish(&got, |_| format!("copied {}, {size} of workspace {name} to {dir}", counted(count, "file")))
 }
 
-async fn remove(mut client: Client, name: &str, is_sure: bool, output: Printer) -> Result<Exit, CliError> {
+async fn remove(mut client: Client, name: &str, is_sure: bool, output: Printer) -> Result<Exit, ClientError> {
     let _: WorkspaceDetails = client.get(&route(name, "")).await?;
     if !is_sure && !crate::output::question::confirmed(&format!("Delete all files and saves of workspace {name}?"))? {
-        return Err(CliError::usage(format!("this would delete all files of workspace {name}"), "add --yes"));
+        return Err(ClientError::usage(format!("this would delete all files of workspace {name}"), "add --yes"));
     }
     print_done(&client.delete(&route(name, "")).await?, output)
 }

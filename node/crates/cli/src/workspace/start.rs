@@ -13,7 +13,7 @@ use crate::args::WorkspaceStartArgs;
 use crate::exit::Exit;
 use crate::output::{Printer, say};
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 use client::named_user;
 use client::project;
 use client::submit::changes;
@@ -28,7 +28,7 @@ struct Started {
     url: Option<String>,
 }
 
-pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output: Printer) -> Result<Exit, CliError> {
+pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output: Printer) -> Result<Exit, ClientError> {
     let request = StartWorkspaceRequest {
         name: args.name.clone(),
         user: named_user(),
@@ -58,7 +58,7 @@ pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output:
 }
 
 /// The job of the workspace so far, or a new one, with the options that were given.
-async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
+async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, ClientError> {
     let mut job = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => {
             let mut job = new_job(args)?;
@@ -85,7 +85,7 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
     if job.image.is_some() && job.environment.is_some() {
         job.choose_packages(job.packages());
     }
-    job.check_files().map_err(CliError::Refused)?;
+    job.check_files().map_err(ClientError::Refused)?;
     Ok(job)
 }
 
@@ -98,7 +98,7 @@ fn name_missing_repository(dir: &Path, files: &proto::Manifest) {
     }
 }
 
-fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {
+fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, ClientError> {
     let project = project::for_work(args.options.value("project"), args.dir.as_deref())?;
     let mut job = SubmitRequest { project, ..SubmitRequest::default() };
     if args.dir.is_some() {

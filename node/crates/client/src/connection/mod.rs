@@ -26,7 +26,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, UnixStream};
 
 use self::restarts::{RequestTry, RestartWait};
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use api::http::{API_PREFIX, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER, WARNING_HEADER};
@@ -41,7 +41,7 @@ const PROOF_TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of a response in memory. The largest is the list of files of a dataset.
 const ANSWER_BYTES_MAX: usize = proto::model::codec::MANIFEST_MAX + proto::model::codec::HEADER_LEN;
 
-/// The beginning of [`CliError::Broken`] for a connection that has ended too early.
+/// The beginning of [`ClientError::Broken`] for a connection that has ended too early.
 const CLOSED: &str = "closed the connection";
 
 /// A command shows the warning of its node once, although each response has it.
@@ -58,7 +58,7 @@ pub type Body = BoxBody<Bytes, io::Error>;
 pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Completes the JSON body of a request to a path. It may send requests itself.
-pub type Completion = for<'a> fn(&'a mut Client, &'a str, Vec<u8>) -> LocalBoxFuture<'a, Result<Vec<u8>, CliError>>;
+pub type Completion = for<'a> fn(&'a mut Client, &'a str, Vec<u8>) -> LocalBoxFuture<'a, Result<Vec<u8>, ClientError>>;
 
 /// A client for the API of one daemon.
 #[derive(Default)]
@@ -161,7 +161,7 @@ impl Client {
         protocol: &'static str,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<TokioIo<Upgraded>, CliError> {
+    ) -> Result<TokioIo<Upgraded>, ClientError> {
         let mut client = Self { upgrade: Some(protocol), ..self.another() };
         let bytes = serde_json::to_vec(body).map_err(|error| self.broken(format!("was sent {error}")))?;
         let response = client.send_bytes(Method::POST, path, "application/json", bytes.into()).await?;
@@ -170,12 +170,12 @@ impl Client {
     }
 
     /// Sends a `GET` request and returns the JSON of the response.
-    pub async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, CliError> {
+    pub async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
         self.json(Method::GET, path, None::<&()>).await
     }
 
     /// The jobs on all pages of a list.
-    pub async fn all_jobs(&mut self, path: &str, filters: &[(&str, &str)]) -> Result<Vec<JobLine>, CliError> {
+    pub async fn all_jobs(&mut self, path: &str, filters: &[(&str, &str)]) -> Result<Vec<JobLine>, ClientError> {
         let (mut jobs, mut after) = (Vec::new(), String::new());
         loop {
             let pairs = [filters, &[("limit", "1000"), ("after", &after)]].concat();
@@ -189,16 +189,16 @@ impl Client {
     }
 
     /// Sends a `POST` request with a JSON body and returns the JSON of the response.
-    pub async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &impl Serialize) -> Result<T, CliError> {
+    pub async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &impl Serialize) -> Result<T, ClientError> {
         self.json(Method::POST, path, Some(body)).await
     }
 
-    pub async fn delete(&mut self, path: &str) -> Result<api::Done, CliError> {
+    pub async fn delete(&mut self, path: &str) -> Result<api::Done, ClientError> {
         self.json(Method::DELETE, path, None::<&()>).await
     }
 
     /// Sends a `GET` request, and leaves the body to the caller.
-    pub async fn open(&mut self, path: &str) -> Result<Response<Incoming>, CliError> {
+    pub async fn open(&mut self, path: &str) -> Result<Response<Incoming>, ClientError> {
         self.send_bytes(Method::GET, path, "application/json", Bytes::new()).await
     }
 
@@ -208,7 +208,7 @@ impl Client {
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
-    ) -> Result<T, CliError> {
+    ) -> Result<T, ClientError> {
         let bytes = match body {
             None => Bytes::new(),
             Some(body) => {
@@ -229,7 +229,7 @@ impl Client {
         path: &str,
         content_type: &'static str,
         bytes: Bytes,
-    ) -> Result<T, CliError> {
+    ) -> Result<T, ClientError> {
         let answer = self.send_and_read(method, path, content_type, bytes).await?;
         self.parse(&answer)
     }
@@ -240,7 +240,7 @@ impl Client {
         path: &str,
         content_type: &'static str,
         bytes: Bytes,
-    ) -> Result<Bytes, CliError> {
+    ) -> Result<Bytes, ClientError> {
         let mut wait = RestartWait::default();
         loop {
             let response = self.send_patiently(&mut wait, &method, path, content_type, &bytes).await?;
@@ -258,7 +258,7 @@ impl Client {
         path: &str,
         content_type: &'static str,
         bytes: Bytes,
-    ) -> Result<Response<Incoming>, CliError> {
+    ) -> Result<Response<Incoming>, ClientError> {
         self.send_patiently(&mut RestartWait::default(), &method, path, content_type, &bytes).await
     }
 
@@ -270,7 +270,7 @@ impl Client {
         path: &str,
         content_type: &'static str,
         bytes: &Bytes,
-    ) -> Result<Response<Incoming>, CliError> {
+    ) -> Result<Response<Incoming>, ClientError> {
         let body = || Full::new(bytes.clone()).map_err(|never| match never {}).boxed();
         if self.is_in_job {
             loop {
@@ -285,7 +285,7 @@ impl Client {
         match self.send(method.clone(), path, content_type, body()).await {
             // The daemon may have been restarted since the last request. A new connection shows whether it really
             // failed.
-            Err(CliError::Broken { .. }) if was_open => self.send(method.clone(), path, content_type, body()).await,
+            Err(ClientError::Broken { .. }) if was_open => self.send(method.clone(), path, content_type, body()).await,
             response => response,
         }
     }
@@ -297,14 +297,14 @@ impl Client {
         path: &str,
         content_type: &'static str,
         body: Body,
-    ) -> Result<Response<Incoming>, CliError> {
+    ) -> Result<Response<Incoming>, ClientError> {
         let of_job = self.request.take();
         // With an empty id or name, the path would have another meaning.
         if path.split('?').next().is_some_and(|path| path.ends_with('/') || path.contains("//")) {
-            return Err(CliError::usage("an id or a name is empty", "write an id or a name"));
+            return Err(ClientError::usage("an id or a name is empty", "write an id or a name"));
         }
         if API_PREFIX.len() + path.len() >= usize::from(u16::MAX) {
-            return Err(CliError::usage("a name or a filter is too long for a request of 64 KiB", "shorten it"));
+            return Err(ClientError::usage("a name or a filter is too long for a request of 64 KiB", "shorten it"));
         }
         let mut sender = match self.sender.take() {
             Some(sender) if !sender.is_closed() => sender,
@@ -316,7 +316,7 @@ impl Client {
         *request.method_mut() = method;
         *request.uri_mut() = format!("{API_PREFIX}{path}")
             .parse()
-            .map_err(|_| CliError::usage(format!("{path:?} is not a valid path"), "remove special characters"))?;
+            .map_err(|_| ClientError::usage(format!("{path:?} is not a valid path"), "remove special characters"))?;
         let headers = request.headers_mut();
         headers.insert(HOST, self.host.clone().unwrap_or(HeaderValue::from_static("localhost")));
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -361,8 +361,8 @@ impl Client {
     pub async fn follow<E: DeserializeOwned, T>(
         &self,
         response: Response<Incoming>,
-        mut take: impl FnMut(E) -> Result<Option<T>, CliError>,
-    ) -> Result<T, CliError> {
+        mut take: impl FnMut(E) -> Result<Option<T>, ClientError>,
+    ) -> Result<T, ClientError> {
         let (mut body, mut text) = (response.into_body(), Vec::new());
         while let Some(Ok(frame)) = body.frame().await {
             text.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
@@ -378,30 +378,30 @@ impl Client {
     }
 
     /// A damaged token is an error. The node would ignore it, and the program would get the rights of its account.
-    fn authorization(&self) -> Result<Option<HeaderValue>, CliError> {
+    fn authorization(&self) -> Result<Option<HeaderValue>, ClientError> {
         let Some(token) = self.personal_token.as_deref().map(str::trim) else { return Ok(self.token.clone()) };
         let header = HeaderValue::from_str(&format!("Bearer {token}")).ok();
         let header = header.filter(|_| token.is_ascii() && token.starts_with(proto::people::TOKEN_PREFIX));
         header
             .map(Some)
-            .ok_or_else(|| CliError::usage("FNODE_TOKEN is not a token", "get one with: fnode token create"))
+            .ok_or_else(|| ClientError::usage("FNODE_TOKEN is not a token", "get one with: fnode token create"))
     }
 
     /// Reads the JSON of a response.
-    pub async fn read_json<T: DeserializeOwned>(&self, response: Response<Incoming>) -> Result<T, CliError> {
+    pub async fn read_json<T: DeserializeOwned>(&self, response: Response<Incoming>) -> Result<T, ClientError> {
         self.parse(&self.read_all(response).await?)
     }
 
-    fn parse<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CliError> {
+    fn parse<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, ClientError> {
         serde_json::from_slice(bytes).map_err(|error| self.broken(format!("sent an invalid response ({error})")))
     }
 
     /// Sends a `GET` request and returns the raw body of the response.
-    pub async fn get_bytes(&mut self, path: &str) -> Result<Bytes, CliError> {
+    pub async fn get_bytes(&mut self, path: &str) -> Result<Bytes, ClientError> {
         self.send_and_read(Method::GET, path, "application/json", Bytes::new()).await
     }
 
-    async fn read_all(&self, response: Response<Incoming>) -> Result<Bytes, CliError> {
+    async fn read_all(&self, response: Response<Incoming>) -> Result<Bytes, ClientError> {
         let read = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
         match tokio::time::timeout(ANSWER_MAX, read).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
@@ -409,7 +409,7 @@ impl Client {
         }
     }
 
-    async fn connect(&mut self) -> Result<SendRequest<Body>, CliError> {
+    async fn connect(&mut self) -> Result<SendRequest<Body>, ClientError> {
         (self.host, self.token) = (None, None);
         if let Some(stream) = self.connect_shared(When::First).await {
             return self.shake_hands(stream).await;
@@ -437,9 +437,9 @@ impl Client {
         }
         let home = self.home.clone();
         Err(match unverified {
-            Some(addr) => CliError::Stranger { home, addr },
-            None if denied => CliError::NotMine(home),
-            None => CliError::NoDaemon(home),
+            Some(addr) => ClientError::Stranger { home, addr },
+            None if denied => ClientError::NotMine(home),
+            None => ClientError::NoDaemon(home),
         })
     }
 
@@ -474,7 +474,7 @@ impl Client {
         Some(())
     }
 
-    async fn shake_hands<S>(&self, stream: S) -> Result<SendRequest<Body>, CliError>
+    async fn shake_hands<S>(&self, stream: S) -> Result<SendRequest<Body>, ClientError>
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
     {
@@ -484,7 +484,7 @@ impl Client {
         Ok(sender)
     }
 
-    fn check_version(&self, response: &Response<Incoming>) -> Result<(), CliError> {
+    fn check_version(&self, response: &Response<Incoming>) -> Result<(), ClientError> {
         let daemon = response.headers().get(VERSION_HEADER).and_then(|version| version.to_str().ok());
         let Some(daemon) = daemon else {
             return Err(self.broken("does not respond like fnode; another program may use its port".to_owned()));
@@ -492,10 +492,10 @@ impl Client {
         if self.any_version || is_compatible(daemon, env!("CARGO_PKG_VERSION")) {
             return Ok(());
         }
-        Err(CliError::OtherVersion { home: self.home.clone(), daemon: daemon.to_owned() })
+        Err(ClientError::OtherVersion { home: self.home.clone(), daemon: daemon.to_owned() })
     }
 
-    async fn refused(&self, response: Response<Incoming>) -> CliError {
+    async fn refused(&self, response: Response<Incoming>) -> ClientError {
         let status = response.status();
         let body = match self.read_json::<ErrorResponse>(response).await {
             Ok(response) => response.error,
@@ -503,12 +503,12 @@ impl Client {
                 ErrorBody::new(code_of(status), format!("the daemon returned the status {status}"), "see its log")
             }
         };
-        CliError::Refused(body)
+        ClientError::Refused(body)
     }
 
     /// An error about the connection to the daemon.
-    pub fn broken(&self, what: String) -> CliError {
-        CliError::Broken { home: self.home.clone(), what, log: self.home.join("daemon.log") }
+    pub fn broken(&self, what: String) -> ClientError {
+        ClientError::Broken { home: self.home.clone(), what, log: self.home.join("daemon.log") }
     }
 }
 

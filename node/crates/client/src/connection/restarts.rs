@@ -17,7 +17,7 @@ use proto::GroupId;
 use super::CLOSED;
 use super::Variables;
 use crate::Client;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report;
 
 /// Maximum wait for the job's own daemon. A job cannot end without that daemon, so it gains nothing by failing early.
@@ -75,7 +75,7 @@ impl RestartWait {
     }
 
     /// Returns true after a pause if the request should be sent again, and false at once if `error` is final.
-    pub(crate) async fn pause(&mut self, client: &Client, error: &CliError) -> bool {
+    pub(crate) async fn pause(&mut self, client: &Client, error: &ClientError) -> bool {
         if !client.is_in_job || !self.is_passing(error) {
             return false;
         }
@@ -93,17 +93,17 @@ impl RestartWait {
         true
     }
 
-    fn is_passing(&mut self, error: &CliError) -> bool {
+    fn is_passing(&mut self, error: &ClientError) -> bool {
         if error.has_code(ErrorCode::Unreachable) {
             return self.unreachable_since.get_or_insert_with(Instant::now).elapsed() < PEER_WAIT_MAX;
         }
         self.unreachable_since = None;
         match error {
             // A daemon that starts on its old port has a new token, and so looks like another program.
-            CliError::NoDaemon(_) | CliError::Stranger { .. } => true,
+            ClientError::NoDaemon(_) | ClientError::Stranger { .. } => true,
             // A new socket is closed to other users for a moment.
-            CliError::NotMine(_) => self.failing_since.is_some(),
-            CliError::Broken { what, .. } if what.starts_with(CLOSED) => {
+            ClientError::NotMine(_) => self.failing_since.is_some(),
+            ClientError::Broken { what, .. } if what.starts_with(CLOSED) => {
                 self.may_have_arrived = true;
                 self.lost_connections += 1;
                 self.lost_connections <= LOST_CONNECTIONS_MAX
@@ -128,13 +128,13 @@ pub struct Download {
 }
 
 impl Download {
-    pub async fn open(client: &mut Client, route: &str) -> Result<Self, CliError> {
+    pub async fn open(client: &mut Client, route: &str) -> Result<Self, ClientError> {
         let body = client.open(route).await?.into_body();
         Ok(Self { route: route.to_owned(), body, delivered: 0, received: 0, wait: RestartWait::default() })
     }
 
     /// The next bytes, or `None` at the end.
-    pub async fn next(&mut self, client: &mut Client) -> Result<Option<Bytes>, CliError> {
+    pub async fn next(&mut self, client: &mut Client) -> Result<Option<Bytes>, ClientError> {
         loop {
             let data = match self.body.frame().await {
                 None => return Ok(None),

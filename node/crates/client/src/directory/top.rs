@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use proto::version::is_within;
 
-use crate::error::CliError;
+use crate::error::ClientError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentDirectory {
@@ -16,7 +16,7 @@ pub struct SentDirectory {
 
 impl SentDirectory {
     /// A `named` directory counts as given. Otherwise it is the top of the repository around `here`.
-    pub fn choose(named: Option<&Path>, here: &Path) -> Result<Self, CliError> {
+    pub fn choose(named: Option<&Path>, here: &Path) -> Result<Self, ClientError> {
         if let Some(named) = named {
             return Ok(Self::given(named));
         }
@@ -29,7 +29,7 @@ impl SentDirectory {
         }
         match below.to_str().filter(|start| !start.contains(char::is_control)) {
             Some(start) => Ok(Self { top: top.to_owned(), start: start.to_owned() }),
-            None => Err(CliError::usage(
+            None => Err(ClientError::usage(
                 format!("a job cannot start in {}, because that name is no plain text", below.display()),
                 "rename the folder, or name the directory to send",
             )),
@@ -38,14 +38,14 @@ impl SentDirectory {
 
     /// What `dir` means for earlier work that has started in `chdir`. If the work has come from the top of a repository,
     /// and the user still stands where it was submitted, `dir` stands for that top.
-    pub fn of_earlier(dir: &Path, chdir: Option<&str>) -> Result<Self, CliError> {
+    pub fn of_earlier(dir: &Path, chdir: Option<&str>) -> Result<Self, ClientError> {
         let Some(chdir) = chdir else { return Ok(Self::given(dir)) };
         let chosen = Self::choose(None, dir)?;
         Ok(if is_within(chdir, &chosen.start) { chosen } else { Self::given(dir) })
     }
 
     /// The same for a job that the node has described.
-    pub fn of_job(dir: &Path, job: &api::job::JobDetails) -> Result<Self, CliError> {
+    pub fn of_job(dir: &Path, job: &api::job::JobDetails) -> Result<Self, ClientError> {
         Self::of_earlier(dir, job.options.iter().find_map(|word| word.strip_prefix("--chdir=")))
     }
 

@@ -13,7 +13,7 @@ use hyper::Method;
 use indicatif::ProgressBar;
 
 use crate::connection::restarts::Download;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::fetch::place::{create, make_room};
 use crate::{Client, segment};
 
@@ -75,7 +75,7 @@ pub(super) async fn write(
     root: &Path,
     file: &OutputFile,
     bar: &ProgressBar,
-) -> Result<io::Result<bool>, CliError> {
+) -> Result<io::Result<bool>, ClientError> {
     let (to, path) = match make_room(root, &file.path).and_then(|path| Ok((create(&path, file.executable)?, path))) {
         Ok(created) => created,
         Err(error) => return Ok(Err(error)),

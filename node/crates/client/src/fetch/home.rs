@@ -14,14 +14,14 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::changes;
 use super::place::file_error;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::{Client, report};
 
 /// The attribute with the content id with which a file has arrived. While that holds, its job has a copy of the file.
 const MARK: &str = "user.fnode.home";
 
 /// `dir` has got the outputs of `job`. Links stay there, and so do hidden entries, because no job may write `~/.ssh`.
-pub async fn move_in(client: &mut Client, job: &JobDetails, dir: &Path) -> Result<(), CliError> {
+pub async fn move_in(client: &mut Client, job: &JobDetails, dir: &Path) -> Result<(), ClientError> {
     let Some(home) = std::env::home_dir().filter(|_| dir.join(HOME_DIR).is_dir()) else { return Ok(()) };
     let submitted = UNIX_EPOCH + Duration::from_millis(job.line.submitted_unix_ms);
     let tag = &job.line.id[job.line.id.len().saturating_sub(8)..];

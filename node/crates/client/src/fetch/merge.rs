@@ -19,7 +19,7 @@ use super::disk::Disk;
 use super::place::Aside;
 use super::record::Turn;
 use super::times;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report::{self, clean};
 use crate::{Client, segment};
 
@@ -40,7 +40,7 @@ impl Merge {
         job: &JobDetails,
         root: &Path,
         sent: Option<Manifest>,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, ClientError> {
         let given = match (&job.bundle, sent) {
             (None, _) => Manifest::default(),
             (Some(bundle), Some(sent)) if sent.id().to_string() == bundle.manifest => sent,
@@ -104,9 +104,9 @@ impl Merge {
     }
 
     /// Moves the files of `aside` in, and removes what the job has removed.
-    pub(super) fn apply(&mut self, outputs: &Outputs, mut aside: Aside) -> Result<(), CliError> {
+    pub(super) fn apply(&mut self, outputs: &Outputs, mut aside: Aside) -> Result<(), ClientError> {
         let made = manifest_of(outputs);
-        made.check().map_err(|error| CliError::Wrong(format!("the outputs of the job are invalid: {error}")))?;
+        made.check().map_err(|error| ClientError::Wrong(format!("the outputs of the job are invalid: {error}")))?;
         aside.make_durable(&self.root)?;
         let modes = fs::read(aside.files().join(MODES_FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let (turn, record) = Turn::begin(&self.root);

@@ -14,7 +14,7 @@ use self::download::{write, write_small};
 use self::merge::Merge;
 use self::place::{Aside, file_error};
 use crate::connection::restarts::RestartWait;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report::bar;
 use crate::report::clean;
 use crate::report::counted;
@@ -83,13 +83,13 @@ impl WantedFiles<'_> {
 }
 
 /// Applies the changes of a job to the user's directory.
-pub async fn bring_back(client: &mut Client, id: &str, merge: Merge, is_quiet: bool) -> Result<Got, CliError> {
+pub async fn bring_back(client: &mut Client, id: &str, merge: Merge, is_quiet: bool) -> Result<Got, ClientError> {
     let all = changes(client, id, is_quiet).await?;
     apply_changes(client, all, merge, is_quiet).await
 }
 
 /// What a job that has ended has changed. The daemon has fetched these files.
-pub async fn changes(client: &mut Client, id: &str, is_quiet: bool) -> Result<Outputs, CliError> {
+pub async fn changes(client: &mut Client, id: &str, is_quiet: bool) -> Result<Outputs, ClientError> {
     match outputs(client, id, WantedFiles::default(), is_quiet).await {
         // The job may only have removed files.
         Err(error) if error.has_code(ErrorCode::NotFound) => client.get(&format!("/jobs/{}/files", segment(id))).await,
@@ -103,7 +103,7 @@ pub async fn apply_changes(
     mut all: Outputs,
     mut merge: Merge,
     is_quiet: bool,
-) -> Result<Got, CliError> {
+) -> Result<Got, ClientError> {
     if !all.files.is_empty() || !all.removed.is_empty() {
         let files = merge.downloads(&all.files);
         let needed =
@@ -131,7 +131,7 @@ pub async fn outputs(
     job: &str,
     wanted: WantedFiles<'_>,
     is_quiet: bool,
-) -> Result<Outputs, CliError> {
+) -> Result<Outputs, ClientError> {
     fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
     client.get(&format!("/jobs/{}/outputs{}", segment(job), wanted.query())).await
 }
@@ -144,7 +144,7 @@ pub async fn copy(
     wanted: WantedFiles<'_>,
     dest: &Path,
     is_quiet: bool,
-) -> Result<Aside, CliError> {
+) -> Result<Aside, ClientError> {
     let mut aside = Aside::new(dest)?;
     let root = aside.files();
     let bar = bar("fetching", is_quiet);
@@ -176,13 +176,13 @@ pub async fn copy(
 
 /// Lets the daemon fetch the files from other nodes. This has no time limit, because it can take long. Existing files
 /// are not fetched again. The query selects the files.
-pub async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
+pub async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), ClientError> {
     let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
     let bar = bar("from other nodes", is_quiet);
     let take = |FetchEvent { bytes_done, bytes_total, done, error }| {
         bar.set_length(bytes_total);
         bar.set_position(bytes_done);
-        error.map_or(Ok(done.then(|| bar.finish_and_clear())), |error| Err(CliError::Refused(error)))
+        error.map_or(Ok(done.then(|| bar.finish_and_clear())), |error| Err(ClientError::Refused(error)))
     };
     let mut wait = RestartWait::default();
     loop {

@@ -12,7 +12,7 @@ use proto::directory::{FETCHED_MARK, MODES_FILE};
 use proto::model::blob::os_path;
 
 use super::mover::Mover;
-use crate::error::{CliError, plain};
+use crate::error::{ClientError, plain};
 use crate::report;
 use crate::report::clean;
 use crate::report::counted;
@@ -70,7 +70,7 @@ impl Failures {
     }
 
     /// Fails if a file is missing in `dest`.
-    pub fn check(&self, dest: &Path) -> Result<(), CliError> {
+    pub fn check(&self, dest: &Path) -> Result<(), ClientError> {
         if self.count == 0 {
             return Ok(());
         }
@@ -80,7 +80,11 @@ impl Failures {
         } else {
             format!("{files} could not be copied, and all others are in {dest}")
         };
-        Err(CliError::Refused(ErrorBody::new(ErrorCode::Conflict, message, "remove the cause and repeat the command")))
+        Err(ClientError::Refused(ErrorBody::new(
+            ErrorCode::Conflict,
+            message,
+            "remove the cause and repeat the command",
+        )))
     }
 }
 
@@ -95,7 +99,7 @@ pub struct Aside {
 }
 
 impl Aside {
-    pub fn new(dest: &Path) -> Result<Self, CliError> {
+    pub fn new(dest: &Path) -> Result<Self, ClientError> {
         let is_used = fs::read_dir(dest).is_ok_and(|mut entries| entries.next().is_some());
         let parent = dest.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let beside = || fs::create_dir_all(parent).and_then(|()| Self::inside(parent));
@@ -145,13 +149,13 @@ impl Aside {
     }
 
     /// Call it before the files replace anything, or anything is removed for them.
-    pub fn make_durable(&self, dest: &Path) -> Result<(), CliError> {
+    pub fn make_durable(&self, dest: &Path) -> Result<(), ClientError> {
         job_files::sync_tree(&self.files()).map_err(|source| file_error(dest, source))
     }
 
     /// Removes the temporary directory, and makes the names in the `changed` directories durable. Fails if a file is
     /// missing in `dest`.
-    pub fn finish(mut self, dest: &Path, mut changed: Vec<PathBuf>) -> Result<(), CliError> {
+    pub fn finish(mut self, dest: &Path, mut changed: Vec<PathBuf>) -> Result<(), ClientError> {
         let failures = std::mem::take(&mut self.failures);
         changed.extend(self.directory.path().parent().map(|above| above.join(".")));
         drop(self);
@@ -175,7 +179,7 @@ impl Aside {
 
     /// Moves the files to `dest`, where they replace files and links with the same name. Fails afterwards if one is
     /// missing.
-    pub fn move_to(mut self, dest: &Path) -> Result<(), CliError> {
+    pub fn move_to(mut self, dest: &Path) -> Result<(), ClientError> {
         self.make_durable(dest)?;
         let mut changed = Vec::new();
         let moved = if dest.is_dir() {
@@ -242,7 +246,7 @@ fn merge(
     Ok(())
 }
 
-pub fn check_free(dest: &Path) -> Result<(), CliError> {
+pub fn check_free(dest: &Path) -> Result<(), ClientError> {
     let is_free = match fs::read_dir(dest) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
@@ -250,12 +254,12 @@ pub fn check_free(dest: &Path) -> Result<(), CliError> {
     if is_free {
         return Ok(());
     }
-    Err(CliError::usage(format!("{} already exists", dest.display()), "choose another directory with --to DIR"))
+    Err(ClientError::usage(format!("{} already exists", dest.display()), "choose another directory with --to DIR"))
 }
 
-pub fn file_error(path: &Path, source: io::Error) -> CliError {
+pub fn file_error(path: &Path, source: io::Error) -> ClientError {
     let remedy = "free some space or choose another directory with --to DIR";
-    CliError::File { verb: "write", path: path.to_owned(), source, remedy }
+    ClientError::File { verb: "write", path: path.to_owned(), source, remedy }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use hyper::Method;
 use indicatif::ProgressBar;
 
 use crate::Client;
-use crate::error::CliError;
+use crate::error::ClientError;
 
 /// Larger files get a request of their own.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -30,7 +30,7 @@ pub(crate) async fn send<'a>(
     files: impl Iterator<Item = Upload<'a>>,
     bytes_max: u64,
     bar: &ProgressBar,
-) -> Result<Vec<Upload<'a>>, CliError> {
+) -> Result<Vec<Upload<'a>>, ClientError> {
     let (batches, mut left) = split(files, bytes_max.min(BATCH_BYTES_MAX as u64));
     let start_reading = |batch: Vec<Upload<'a>>| {
         let files: Vec<_> = batch.iter().map(|&(_, path, size)| (path.to_owned(), size)).collect();

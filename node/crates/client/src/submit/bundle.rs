@@ -26,7 +26,7 @@ use super::prepare::WorkKind;
 use crate::directory::checkout;
 use crate::directory::checkout::CheckoutScan;
 use crate::directory::user_cache::cache_file;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report::bar;
 use crate::{Client, segment};
 use api::blob::{BlobResponse, BundleResponse};
@@ -77,7 +77,7 @@ impl Directories {
         job: &SubmitRequest,
         work: WorkKind,
         is_quiet: bool,
-    ) -> Result<&mut HashedDirectory, CliError> {
+    ) -> Result<&mut HashedDirectory, ClientError> {
         let choices = Choices::of(&job.env);
         let has_repositories = choices.has_git || work == WorkKind::Workspace;
         let place = match self.0.entry((dir.to_owned(), has_repositories)) {
@@ -89,7 +89,7 @@ impl Directories {
         let _: NodeInfo = client.get("/node").await?;
         if choices.has_git && !dir.join(".git").is_dir() {
             let what = format!("--git finds no directory .git in {}", dir.display());
-            return Err(CliError::usage(what, "submit the top of a clone, and use --chdir"));
+            return Err(ClientError::usage(what, "submit the top of a clone, and use --chdir"));
         }
         // A workspace has the repository itself, and no record of it among its files.
         let mut looking = (work != WorkKind::Workspace).then(|| checkout::begin(dir));
@@ -97,13 +97,13 @@ impl Directories {
         let looked = looking.take_if(|_| has_repositories).map(JoinHandle::join);
         let mut surveyed = match hash(client, dir, has_repositories, is_quiet) {
             // The files of a run come back, so it needs a directory even if that is empty.
-            Err(CliError::Pack(blobs::PackError::Empty(dir))) if choices.is_run => {
+            Err(ClientError::Pack(blobs::PackError::Empty(dir))) if choices.is_run => {
                 DirSurvey { dir, ..DirSurvey::default() }
             }
             surveyed => surveyed?,
         };
         keep_private_of_job(client, &mut surveyed).await?;
-        let (patterns, start) = shared::patterns(&surveyed.dir).map_err(CliError::Wrong)?;
+        let (patterns, start) = shared::patterns(&surveyed.dir).map_err(ClientError::Wrong)?;
         let patterns = blobs::SharedPatterns::new(&patterns, start);
         let paths = surveyed.manifest.files.iter().map(|file| &file.path);
         surveyed.privacy.add_private(paths.filter(|path| patterns.closes(path)).cloned());
@@ -116,7 +116,7 @@ impl Directories {
 }
 
 /// A job that submits its own directory passes its private files on as such. It lacks the settings of its user's git.
-async fn keep_private_of_job(client: &mut Client, surveyed: &mut DirSurvey) -> Result<(), CliError> {
+async fn keep_private_of_job(client: &mut Client, surveyed: &mut DirSurvey) -> Result<(), ClientError> {
     let top = std::env::var_os("FNODE_JOB_DIR").and_then(|dir| Path::new(&dir).canonicalize().ok());
     let top = top.filter(|top| surveyed.dir.starts_with(top));
     let (Ok(job), Some(top)) = (std::env::var("FNODE_JOB_ID"), top) else { return Ok(()) };
@@ -147,7 +147,7 @@ impl HashedDirectory {
         files: Manifest,
         job: &mut SubmitRequest,
         is_quiet: bool,
-    ) -> Result<Sent, CliError> {
+    ) -> Result<Sent, ClientError> {
         let dir = &self.surveyed.dir;
         let times = self.has_times.then(|| FileTimes::describe(&files, |path| self.surveyed.modified_ns(path)));
         let mut bundle = Bundle { files, generated: BTreeMap::new() };
@@ -182,9 +182,9 @@ fn private_files(
     surveyed: &DirSurvey,
     tracked: &BTreeSet<String>,
     files: &Manifest,
-) -> Result<Option<PrivateFiles>, CliError> {
+) -> Result<Option<PrivateFiles>, ClientError> {
     let DirSurvey { dir, privacy, .. } = surveyed;
-    let (patterns, start) = shared::patterns(dir).map_err(CliError::Wrong)?;
+    let (patterns, start) = shared::patterns(dir).map_err(ClientError::Wrong)?;
     let paths = files.files.iter().map(|file| file.path.as_str());
     let patterns = blobs::SharedPatterns::new(&patterns, start);
     Ok(privacy.list(paths, tracked, |path| patterns.opens(path)))
@@ -240,7 +240,7 @@ fn description(dir: &Path, files: &Manifest) -> Option<String> {
     texts.any(|text| SIGNS.iter().any(|sign| text.contains(sign))).then(|| checkout::describe(dir))?
 }
 
-fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> Result<DirSurvey, CliError> {
+fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> Result<DirSurvey, ClientError> {
     let bar = bar("packing", is_quiet);
     let progress = |PackProgress { bytes_done, bytes_total, .. }| {
         bar.set_length(bytes_total);
@@ -252,7 +252,7 @@ fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> 
 }
 
 /// Sends the manifest and the missing files.
-async fn store(client: &mut Client, dir: &Path, bundle: Bundle, is_quiet: bool) -> Result<Sent, CliError> {
+async fn store(client: &mut Client, dir: &Path, bundle: Bundle, is_quiet: bool) -> Result<Sent, ClientError> {
     let Bundle { files, generated } = bundle;
     let surveyed =
         DirSurvey { dir: dir.to_owned(), encoded: codec::encode(&files), manifest: files, ..DirSurvey::default() };
@@ -287,7 +287,7 @@ pub async fn upload(
     surveyed: &DirSurvey,
     response: &BundleResponse,
     is_quiet: bool,
-) -> Result<u64, CliError> {
+) -> Result<u64, ClientError> {
     if response.missing.is_empty() {
         return Ok(0);
     }
@@ -323,9 +323,9 @@ pub async fn upload(
 
 /// Replaces the error for an invalid file. The daemon does not know the path of the file. The only possible reason is
 /// that the file has changed since it was hashed.
-fn changed(error: CliError, path: &Path) -> CliError {
+fn changed(error: ClientError, path: &Path) -> ClientError {
     match error {
-        CliError::Refused(body) if body.code == ErrorCode::BadInput => CliError::Refused(ErrorBody {
+        ClientError::Refused(body) if body.code == ErrorCode::BadInput => ClientError::Refused(ErrorBody {
             message: format!("{} changed while it was sent", path.display()),
             hint: "submit again when no program writes to it, or exclude it with .fnodeignore".to_owned(),
             ..body
@@ -340,9 +340,9 @@ pub async fn put(
     path: &Path,
     size: u64,
     bar: &ProgressBar,
-) -> Result<BlobResponse, CliError> {
+) -> Result<BlobResponse, ClientError> {
     let remedy = "change its permissions, or leave it out with .fnodeignore";
-    let unreadable = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
+    let unreadable = |source| ClientError::File { verb: "read", path: path.to_owned(), source, remedy };
     // A log may have grown since it was hashed.
     let mut file = File::open(path).map_err(unreadable)?.take(size);
     let route = format!("/blobs/{id}");
@@ -385,11 +385,11 @@ mod tests {
     #[test]
     fn the_error_names_the_changed_file() {
         let error = changed(
-            CliError::Refused(ErrorBody::bad_input("the received data has the hash 1, not 2", "")),
+            ClientError::Refused(ErrorBody::bad_input("the received data has the hash 1, not 2", "")),
             Path::new("a/b"),
         );
         assert!(error.to_string().starts_with("a/b changed while it was sent; submit again when"), "{error}");
-        let full = CliError::Refused(ErrorBody::new(ErrorCode::DiskFull, "full", ""));
+        let full = ClientError::Refused(ErrorBody::new(ErrorCode::DiskFull, "full", ""));
         assert_eq!(changed(full, Path::new("a/b")).to_string(), "full");
     }
 }

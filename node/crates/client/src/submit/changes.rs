@@ -16,11 +16,11 @@ use super::sbatch;
 use super::{earlier_results, stored, typed_paths, variables};
 use crate::Client;
 use crate::directory::top::SentDirectory;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::options::{note_replaced, of_values, of_words, with_params};
 
 /// What was asked for a job, as far as new files depend on it.
-pub fn asked_for(job: &JobDetails) -> Result<SubmitRequest, CliError> {
+pub fn asked_for(job: &JobDetails) -> Result<SubmitRequest, ClientError> {
     let bundle = job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default();
     let mut asked = SubmitRequest { bundle, command: job.line.command.clone(), ..of_words(&job.options)?.request() };
     if asked.packages() == Packages::Automatic && job.environment.is_some() {
@@ -30,7 +30,7 @@ pub fn asked_for(job: &JobDetails) -> Result<SubmitRequest, CliError> {
 }
 
 /// Stores the variables of this process for work that the command takes over from a colleague. Own work keeps its own.
-pub async fn own_shell(client: &mut Client) -> Result<ShellInfo, CliError> {
+pub async fn own_shell(client: &mut Client) -> Result<ShellInfo, ClientError> {
     Ok(ShellInfo { adds_nothing: true, ..variables::store(client, &SubmitRequest::default(), None).await? })
 }
 
@@ -42,12 +42,12 @@ pub async fn change(
     dir: Option<&Path>,
     work: WorkKind,
     is_quiet: bool,
-) -> Result<Options, CliError> {
+) -> Result<Options, ClientError> {
     let place = SentDirectory::of_earlier(dir.unwrap_or(Path::new(".")), job.chdir.as_deref())?;
     let dir = dir.map(|_| place.top.as_path());
     let mut given = with_params(&typed_paths::of_change(given.clone(), &place.start)?)?;
     if dir.is_none() && given.value("git").is_some() && !Choices::of(&job.env).has_git {
-        return Err(CliError::usage("--git needs new files", "give the directory too, as with --fresh"));
+        return Err(ClientError::usage("--git needs new files", "give the directory too, as with --fresh"));
     }
     if let Some(dir) = dir
         && !given.has("no-env packages active-env")

@@ -11,7 +11,7 @@ use local::saves::{self, FetchedResults, Program};
 use proto::Manifest;
 
 use super::prepare::WorkKind;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::fetch::record::fetched_among;
 use crate::{Client, segment};
 
@@ -26,7 +26,7 @@ pub(super) async fn apply(
     files: &mut Manifest,
     job: &SubmitRequest,
     work: WorkKind,
-) -> Result<(), CliError> {
+) -> Result<(), ClientError> {
     let is_many = work == WorkKind::Sweep || !job.array.is_empty();
     if work != WorkKind::Resumed && !saves::concerns(job, is_many) {
         return Ok(());
@@ -36,33 +36,36 @@ pub(super) async fn apply(
     fetched.files.extend(writers(client, saves::of_unknown_origin(job, files, &fetched)).await?);
     if work == WorkKind::Resumed {
         let earlier = super::stored::manifest(client, &job.bundle).await.unwrap_or_default();
-        return saves::check_resumed(job, files, &earlier, &fetched).map_err(CliError::Refused);
+        return saves::check_resumed(job, files, &earlier, &fetched).map_err(ClientError::Refused);
     }
     add_programs(client, &mut fetched).await?;
-    saves::apply(job, is_many, files, &fetched).map_err(CliError::Refused)
+    saves::apply(job, is_many, files, &fetched).map_err(ClientError::Refused)
 }
 
 /// For earlier work that becomes an array, and keeps its files. Returns the values of `--files` that leave the results of
 /// other runs out of them.
-pub(super) async fn of_new_array(client: &mut Client, job: &SubmitRequest) -> Result<Vec<String>, CliError> {
+pub(super) async fn of_new_array(client: &mut Client, job: &SubmitRequest) -> Result<Vec<String>, ClientError> {
     if job.bundle.is_empty() {
         return Ok(Vec::new());
     }
     let Some(all) = super::stored::manifest(client, &job.bundle).await else {
         let cause = "this node lacks the earlier files, so it cannot tell which of them the jobs of an array may get";
-        return Err(CliError::usage(cause, "give the directory anew, as with --fresh"));
+        return Err(ClientError::usage(cause, "give the directory anew, as with --fresh"));
     };
     let files = writers(client, saves::contents(&all.files)).await?;
     let mut fetched = FetchedResults { files, ..FetchedResults::default() };
     add_programs(client, &mut fetched).await?;
     let mut kept = all.clone();
-    saves::apply(job, true, &mut kept, &fetched).map_err(CliError::Refused)?;
+    saves::apply(job, true, &mut kept, &fetched).map_err(ClientError::Refused)?;
     let left_out = all.files.iter().filter(|file| kept.get(&file.path).is_none());
     Ok(left_out.map(|file| local::selection::excluding(&file.path)).collect())
 }
 
 /// The jobs that have written these contents.
-async fn writers(client: &mut Client, files: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, CliError> {
+async fn writers(
+    client: &mut Client,
+    files: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, ClientError> {
     if files.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -70,7 +73,7 @@ async fn writers(client: &mut Client, files: BTreeMap<String, String>) -> Result
     Ok(found.jobs)
 }
 
-async fn add_programs(client: &mut Client, fetched: &mut FetchedResults) -> Result<(), CliError> {
+async fn add_programs(client: &mut Client, fetched: &mut FetchedResults) -> Result<(), ClientError> {
     for origin in BTreeSet::from_iter(fetched.files.values()) {
         if fetched.programs.contains_key(origin) {
             continue;

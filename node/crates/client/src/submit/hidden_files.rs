@@ -12,7 +12,7 @@ use local::hidden_files::{JobInput, compared_inputs};
 use proto::version::Pattern;
 
 use crate::directory::user_cache::cache_file;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report::bar;
 use crate::{Client, query, segment};
 
@@ -22,14 +22,14 @@ pub(super) async fn check(
     dir: &Path,
     job: &SubmitRequest,
     is_quiet: bool,
-) -> Result<(), CliError> {
+) -> Result<(), ClientError> {
     for input in compared_inputs(job) {
         compare(client, &dir.join(&input.place), &input, is_quiet).await?;
     }
     Ok(())
 }
 
-async fn compare(client: &mut Client, place: &Path, input: &JobInput, is_quiet: bool) -> Result<(), CliError> {
+async fn compare(client: &mut Client, place: &Path, input: &JobInput, is_quiet: bool) -> Result<(), ClientError> {
     // In a job or a workspace, the place may be the read-only input itself.
     if !place.metadata().is_ok_and(|meta| !meta.permissions().readonly()) {
         return Ok(());
@@ -50,11 +50,11 @@ async fn compare(client: &mut Client, place: &Path, input: &JobInput, is_quiet: 
         Err(PackError::Empty(_)) => Ok(()),
         Err(error) => Err(input.refusal(&format!("{}, which cannot be compared with it ({error})", input.place))),
     };
-    checked.map_err(CliError::Refused)
+    checked.map_err(ClientError::Refused)
 }
 
 /// The content id of each file of an input.
-async fn contents(client: &mut Client, input: &JobInput) -> Result<BTreeMap<String, String>, CliError> {
+async fn contents(client: &mut Client, input: &JobInput) -> Result<BTreeMap<String, String>, ClientError> {
     let reference = segment(&input.reference);
     let Some(kind) = input.kind else {
         // A job that has not ended has no outputs yet, so all files differ.

@@ -3,12 +3,17 @@
 use api::image::{AddImageRequest, AddImageResponse};
 
 use crate::Client;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report;
 use crate::report::bar;
 
 /// Lets the node store the image of a job. For a large one, that takes longer than a submission may take.
-pub(crate) async fn make_ready(client: &mut Client, name: &str, project: &str, is_quiet: bool) -> Result<(), CliError> {
+pub(crate) async fn make_ready(
+    client: &mut Client,
+    name: &str,
+    project: &str,
+    is_quiet: bool,
+) -> Result<(), ClientError> {
     let request =
         AddImageRequest { name: name.to_owned(), project: project.to_owned(), for_job: true, ..Default::default() };
     match add(client, request, is_quiet).await?.image {
@@ -28,7 +33,7 @@ pub async fn add(
     client: &mut Client,
     mut request: AddImageRequest,
     is_quiet: bool,
-) -> Result<AddImageResponse, CliError> {
+) -> Result<AddImageResponse, ClientError> {
     let mut progress = None;
     loop {
         let response: AddImageResponse = client.post("/images", &request).await?;

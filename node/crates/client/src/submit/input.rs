@@ -20,7 +20,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{bundle, stored};
 use crate::directory::user_cache::cache_file;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::{Client, report};
 
 /// A longer pipe is refused, because it may never end, as that of `yes`.
@@ -41,7 +41,7 @@ pub enum StandardInput {
 
 impl StandardInput {
     /// Reads the input of this process to its end. Blocks.
-    pub fn read() -> Result<Self, CliError> {
+    pub fn read() -> Result<Self, ClientError> {
         let Ok(source) = io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return Ok(Self::Absent) };
         let meta = source.metadata().map_err(unreadable)?;
         if meta.is_file() {
@@ -70,7 +70,7 @@ impl StandardInput {
         job: &mut SubmitRequest,
         files: Option<&Manifest>,
         is_quiet: bool,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), ClientError> {
         let Self::Copied(copy) = self else { return Ok(()) };
         let (path, mut hasher) = (job_files::path_of(copy), blake3::Hasher::new());
         hasher.update_reader(File::open(&path).map_err(unreadable)?).map_err(unreadable)?;
@@ -97,7 +97,7 @@ impl StandardInput {
 }
 
 /// The list of the private `files`, with the input. A password may come through a pipe.
-async fn private_list(client: &mut Client, files: &Manifest) -> Result<String, CliError> {
+async fn private_list(client: &mut Client, files: &Manifest) -> Result<String, ClientError> {
     let mut list = PrivateFiles::default();
     if files.get(PRIVATE_FILE).is_some() {
         let stored = stored::text(client, files, PRIVATE_FILE).await.and_then(|text| codec::from_text(&text));
@@ -124,7 +124,7 @@ fn copy_file(mut source: &File) -> io::Result<StandardInput> {
     }
 }
 
-fn copy_pipe(mut source: File) -> Result<StandardInput, CliError> {
+fn copy_pipe(mut source: File) -> Result<StandardInput, ClientError> {
     let (mut copy, mut size, mut buffer) = (new_copy().map_err(unreadable)?, 0, vec![0; CHUNK_BYTES]);
     // The bytes stay in the pipe, so `ls | while read …; do fnode run …; done` also gets its other lines.
     if let Some(bytes) = exec::session::input::peek_ended_pipe(&source) {
@@ -134,7 +134,7 @@ fn copy_pipe(mut source: File) -> Result<StandardInput, CliError> {
     loop {
         while !is_ready(&source, QUIET_MAX).map_err(unreadable)? {
             if !is_output_of_a_program() {
-                return Err(CliError::usage("standard input has begun, but does not end", OTHER_WAYS));
+                return Err(ClientError::usage("standard input has begun, but does not end", OTHER_WAYS));
             }
             if !std::mem::replace(&mut is_explained, true) {
                 report::note(&format!("the job starts when its standard input has ended; {OTHER_WAYS}"));
@@ -147,7 +147,7 @@ fn copy_pipe(mut source: File) -> Result<StandardInput, CliError> {
         size += len as u64;
         if size > PIPE_MAX {
             let what = format!("the pipe into fnode run has more than {}", ByteSize(PIPE_MAX));
-            return Err(CliError::usage(what, format!("redirect a file in its place; {OTHER_WAYS}")));
+            return Err(ClientError::usage(what, format!("redirect a file in its place; {OTHER_WAYS}")));
         }
         copy.write_all(&buffer[..len]).map_err(unreadable)?;
     }
@@ -182,6 +182,6 @@ fn is_output_of_a_program() -> bool {
     is_pipe && processes.any(|pid| std::fs::read_link(format!("/proc/{pid}/fd/1")).is_ok_and(|output| output == own))
 }
 
-fn unreadable(source: io::Error) -> CliError {
-    CliError::File { verb: "copy", path: "standard input".into(), source, remedy: OTHER_WAYS }
+fn unreadable(source: io::Error) -> ClientError {
+    ClientError::File { verb: "copy", path: "standard input".into(), source, remedy: OTHER_WAYS }
 }

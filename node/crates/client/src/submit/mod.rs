@@ -1,15 +1,14 @@
 //! Turns a directory, a command and options into a job, and sends it. Start with `prepare.rs`, which has the steps.
 
-pub mod active_environment;
 pub(crate) mod batches;
 pub mod bundle;
 pub mod changes;
 mod chosen_files;
-pub mod desk;
 mod earlier_results;
 mod hidden_files;
 pub mod image;
 pub mod input;
+pub mod missing_module;
 mod package_list;
 pub mod prepare;
 pub mod sbatch;
@@ -30,7 +29,7 @@ use serde::Serialize;
 use self::bundle::Sent;
 use self::prepare::WorkKind;
 use crate::directory::directories;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::find_job::find_work;
 use crate::{Client, segment};
 
@@ -45,7 +44,7 @@ pub async fn prepare_job(
     dir: Option<&Path>,
     work: WorkKind,
     is_quiet: bool,
-) -> Result<Option<Sent>, CliError> {
+) -> Result<Option<Sent>, ClientError> {
     for dependency in &mut job.after {
         dependency.job = find_work(client, &dependency.job, "run=true").await?.id;
     }
@@ -59,9 +58,9 @@ pub fn environment(
     files: &Manifest,
     dir: &Path,
     job: &SubmitRequest,
-) -> Result<(Option<EnvironmentInfo>, Option<String>), CliError> {
+) -> Result<(Option<EnvironmentInfo>, Option<String>), ClientError> {
     let chosen = PackageFiles::of(files).for_job(job, &|path| std::fs::read(dir.join(path)).ok());
-    let (environment, note) = chosen.map_err(|error| CliError::usage(error.message, error.hint))?;
+    let (environment, note) = chosen.map_err(|error| ClientError::usage(error.message, error.hint))?;
     Ok((environment.as_ref().map(Into::into), note.filter(|_| job.image.is_none())))
 }
 
@@ -72,11 +71,11 @@ pub async fn post(
     route: &str,
     request: &impl Serialize,
     id: &str,
-) -> Result<SubmitResponse, CliError> {
+) -> Result<SubmitResponse, ClientError> {
     let mut repeats = 0;
     loop {
         match client.post(route, request).await {
-            Err(CliError::Broken { .. }) if repeats < REPEATS_MAX => repeats += 1,
+            Err(ClientError::Broken { .. }) if repeats < REPEATS_MAX => repeats += 1,
             Err(error) if repeats > 0 && error.has_code(ErrorCode::Conflict) => {
                 let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
                 return Ok(SubmitResponse {
@@ -95,13 +94,13 @@ pub async fn post(
 }
 
 /// Checks the directory first, because everything else depends on it.
-pub fn check_directory(dir: &Path) -> Result<(), CliError> {
+pub fn check_directory(dir: &Path) -> Result<(), ClientError> {
     let error = match std::fs::metadata(dir) {
         Ok(meta) if meta.is_dir() => return Ok(()),
         Ok(_) => blobs::PackError::NotADirectory(dir.to_owned()),
         Err(_) if dir.to_string_lossy().contains('=') => {
             let what = format!("no such directory: {}", dir.display());
-            return Err(CliError::usage(
+            return Err(ClientError::usage(
                 what,
                 "if it is a further value, repeat its option, as in --env A=1 --env B=2",
             ));
@@ -109,9 +108,9 @@ pub fn check_directory(dir: &Path) -> Result<(), CliError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => blobs::PackError::NotFound(dir.to_owned()),
         Err(source) => blobs::PackError::Unreadable { path: dir.to_owned(), source },
     };
-    let line = CliError::Pack(error).to_string();
+    let line = ClientError::Pack(error).to_string();
     if line.contains("; ") {
-        return Err(CliError::Wrong(line));
+        return Err(ClientError::Wrong(line));
     }
-    Err(CliError::usage(line, "use the directory with the files of the job, or --no-bundle"))
+    Err(ClientError::usage(line, "use the directory with the files of the job, or --no-bundle"))
 }

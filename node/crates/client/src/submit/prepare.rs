@@ -14,7 +14,7 @@ use super::bundle::{Directories, Sent};
 use super::variables;
 use super::{chosen_files, earlier_results, hidden_files, shell_python, typed_paths};
 use crate::Client;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::report;
 use crate::report::clean;
 
@@ -38,7 +38,7 @@ pub async fn prepare(
     dir: Option<&Path>,
     work: WorkKind,
     is_quiet: bool,
-) -> Result<Option<Sent>, CliError> {
+) -> Result<Option<Sent>, ClientError> {
     Preparation::new(is_quiet).add(client, job, dir, work).await
 }
 
@@ -62,7 +62,7 @@ impl Preparation {
         job: &mut SubmitRequest,
         dir: Option<&Path>,
         work: WorkKind,
-    ) -> Result<Option<Sent>, CliError> {
+    ) -> Result<Option<Sent>, ClientError> {
         let messages = &mut self.messages;
 
         // 1. The node stores the image.

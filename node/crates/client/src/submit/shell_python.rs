@@ -13,7 +13,7 @@ use proto::Manifest;
 use proto::private::shell_python::{PythonKind, ShellPython};
 
 use super::package_list;
-use crate::error::CliError;
+use crate::error::ClientError;
 
 /// The Python package sets it to `sys.executable`. The kernel of a notebook is often not on the `PATH`.
 const CALLER: &str = "FNODE_CALLER_PYTHON";
@@ -52,9 +52,9 @@ pub(super) fn describe(job: &SubmitRequest, dir: Option<&Path>) -> Option<ShellP
 }
 
 /// The list for `--active-env`. The job gets the version of Python too, unless it has one.
-pub(super) fn freeze(job: &mut SubmitRequest, dir: &Path) -> Result<String, CliError> {
+pub(super) fn freeze(job: &mut SubmitRequest, dir: &Path) -> Result<String, ClientError> {
     let Some(ShellPython { list: Some(list), version, .. }) = describe(job, Some(dir)) else {
-        return Err(CliError::usage("--active-env finds no Python 3 on the PATH", "activate an environment"));
+        return Err(ClientError::usage("--active-env finds no Python 3 on the PATH", "activate an environment"));
     };
     if job.python.is_empty() && !is_conda_list(&list) {
         job.set_python(version);
@@ -63,11 +63,11 @@ pub(super) fn freeze(job: &mut SubmitRequest, dir: &Path) -> Result<String, CliE
 }
 
 /// Refuses a job whose packages only a tool can install that nodes do not run, unless its environment is active.
-pub(super) fn check_tool(dir: &Path, files: &Manifest, job: &SubmitRequest) -> Result<(), CliError> {
+pub(super) fn check_tool(dir: &Path, files: &Manifest, job: &SubmitRequest) -> Result<(), ClientError> {
     let unread = PackageFiles::of(files).unread(job, &|path| std::fs::read(dir.join(path)).ok());
     let Some(file) = unread else { return Ok(()) };
     match describe(job, Some(dir)) {
-        Some(ShellPython { kind: PythonKind::System, is_named: true, .. }) => Err(CliError::usage(
+        Some(ShellPython { kind: PythonKind::System, is_named: true, .. }) => Err(ClientError::usage(
             format!("nodes cannot install the packages of {file}"),
             "activate the project's environment, so that the job gets it; or give --packages FILE or --no-env",
         )),

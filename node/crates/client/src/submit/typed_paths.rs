@@ -11,7 +11,7 @@ use proto::pipeline::StepInput;
 use proto::{Manifest, ManifestFile};
 
 use crate::directory::top::{SentDirectory, joined};
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::options::of_values;
 
 /// Each required path is a question to all nodes. A folder of 10,000 links into one dataset needs only one.
@@ -41,7 +41,7 @@ pub fn start_below(job: &mut SubmitRequest, dir: &SentDirectory) {
 }
 
 /// The same for the `options` that change earlier work.
-pub(super) fn of_change(options: Options, start: &str) -> Result<Options, CliError> {
+pub(super) fn of_change(options: Options, start: &str) -> Result<Options, ClientError> {
     if start.is_empty() {
         return Ok(options);
     }
@@ -62,7 +62,7 @@ pub(super) fn of_change(options: Options, start: &str) -> Result<Options, CliErr
         };
         *word = format!("{flag}={text}");
     }
-    Options::parse(&RERUN, &words).map_err(CliError::Refused)
+    Options::parse(&RERUN, &words).map_err(ClientError::Refused)
 }
 
 /// `.` means all that the job writes, wherever that is.
@@ -102,7 +102,7 @@ pub fn job_input(start: &str, typed: &str) -> String {
 
 /// Lets an argument such as `--data=$PWD/rows` lead into the job's copy of `dir`. A path that is not sent, or that the
 /// job requires with `--data`, stays that of the machine.
-pub fn lead_into_copy(job: &mut SubmitRequest, dir: &Path) -> Result<(), CliError> {
+pub fn lead_into_copy(job: &mut SubmitRequest, dir: &Path) -> Result<(), ClientError> {
     if !job.command.iter().any(|word| word.starts_with('/') || word.contains("=/")) {
         return Ok(());
     }

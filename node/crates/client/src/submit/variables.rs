@@ -13,7 +13,7 @@ use proto::private::shell::path_at;
 use proto::version::Pattern;
 
 use crate::Client;
-use crate::error::CliError;
+use crate::error::ClientError;
 
 const IMPORT_PATH: &str = "PYTHONPATH";
 
@@ -22,19 +22,19 @@ pub(super) async fn store(
     client: &mut Client,
     job: &SubmitRequest,
     source: Option<(&Path, &Manifest)>,
-) -> Result<ShellInfo, CliError> {
+) -> Result<ShellInfo, ClientError> {
     let dir = source.map(|(dir, _)| dir);
-    let settings = local::project_file::read(dir.unwrap_or(Path::new("."))).map_err(CliError::Wrong)?;
+    let settings = local::project_file::read(dir.unwrap_or(Path::new("."))).map_err(ClientError::Wrong)?;
     let mut named = job.shell_choice.named.clone();
     if let Some(unset) = named.iter().find(|name| std::env::var_os(name).is_none()) {
         let remedy = "export it, or write KEY=VALUE (for a Python environment, use --active-env)";
-        return Err(CliError::usage(format!("--env {unset}: no such variable is set here"), remedy));
+        return Err(ClientError::usage(format!("--env {unset}: no such variable is set here"), remedy));
     }
     let for_build = job.build_env.iter().filter(|(name, value)| **value == own_value(name)).map(|(name, _)| name);
     named.extend(for_build.filter(|name| std::env::var_os(name).is_some() && !job.env.contains_key(*name)).cloned());
     let withheld = match job.shell_choice.has_no_others {
         true => vec!["*".to_owned()],
-        false => [settings.withhold, crate::user_settings::withheld().map_err(|it| CliError::Wrong(it.0))?].concat(),
+        false => [settings.withhold, crate::user_settings::withheld().map_err(|it| ClientError::Wrong(it.0))?].concat(),
     };
     let variables = variables(&named, &withheld)?;
     let directories = dir.map(paths_of).unwrap_or_default();
@@ -58,16 +58,16 @@ pub(super) async fn store(
     client.post("/shells", &request).await
 }
 
-fn variables(named: &BTreeSet<String>, withheld: &[String]) -> Result<BTreeMap<String, String>, CliError> {
+fn variables(named: &BTreeSet<String>, withheld: &[String]) -> Result<BTreeMap<String, String>, ClientError> {
     if let Some(text) = withheld.iter().find(|text| text.contains(|it: char| it.is_whitespace() || ",;$=".contains(it)))
     {
-        return Err(CliError::Wrong(format!(
+        return Err(ClientError::Wrong(format!(
             "withhold: {text:?} is no name of a variable; list each name by itself, without $"
         )));
     }
     let patterns = withheld.iter().filter(|text| !text.is_empty()).map(|text| Pattern::parse(text));
     let patterns: Vec<Pattern> =
-        patterns.collect::<Result<_, _>>().map_err(|error| CliError::Wrong(format!("withhold: {error}")))?;
+        patterns.collect::<Result<_, _>>().map_err(|error| ClientError::Wrong(format!("withhold: {error}")))?;
     let mut all = BTreeMap::new();
     for (name, value) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();
@@ -80,7 +80,10 @@ fn variables(named: &BTreeSet<String>, withheld: &[String]) -> Result<BTreeMap<S
             Err(_) if is_of_machine(&name) && !is_named => {}
             Err(_) => {
                 let remedy = "unset it, or list it under withhold in fnode.toml";
-                return Err(CliError::usage(format!("the variable {name} is not UTF-8, so no job can get it"), remedy));
+                return Err(ClientError::usage(
+                    format!("the variable {name} is not UTF-8, so no job can get it"),
+                    remedy,
+                ));
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::args::{DoctorArgs, SubmitArgs};
 use crate::exit::Exit;
 use crate::follow::interruptible;
 use crate::output::{Printer, say};
-use client::error::CliError;
+use client::error::ClientError;
 use client::options::of_values;
 use client::project;
 use client::submit::prepare::{WorkKind, prepare};
@@ -34,7 +34,7 @@ struct NodeResult<'a> {
     vendor: Option<&'a str>,
 }
 
-pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output: Printer) -> Result<Exit, ClientError> {
     let mut nodes = client.get::<Nodes>("/nodes").await?.nodes;
     let mut chosen = Vec::new();
     for name in args.options.request().nodes {
@@ -51,13 +51,14 @@ pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output:
 }
 
 /// What all jobs have in common. Their files are sent once.
-async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Result<SubmitRequest, CliError> {
+async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Result<SubmitRequest, ClientError> {
     let project = project::for_work(args.options.value("project"), None)?;
     let options = of_values([("project", project.as_str()), ("timeout", "15m")])?.then(&args.options);
     // `--active-env` needs a directory, and that needs a file.
     let empty = tempfile::tempdir().and_then(|dir| std::fs::write(dir.path().join("empty"), "").map(|()| dir));
     let remedy = "set TMPDIR to a writable directory";
-    let empty = empty.map_err(|source| CliError::File { verb: "write", path: std::env::temp_dir(), source, remedy })?;
+    let empty =
+        empty.map_err(|source| ClientError::File { verb: "write", path: std::env::temp_dir(), source, remedy })?;
     let dir =
         args.dir.clone().unwrap_or_else(|| if options.has("packages") { ".".into() } else { empty.path().into() });
     let args = SubmitArgs { dir: Some(dir), command: vec!["true".to_owned()], options, ..SubmitArgs::default() };
@@ -69,7 +70,7 @@ async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Re
     Ok(job)
 }
 
-async fn check_all(probes: &Probes, nodes: &[NodeStatus]) -> Result<Vec<Finding>, CliError> {
+async fn check_all(probes: &Probes, nodes: &[NodeStatus]) -> Result<Vec<Finding>, ClientError> {
     say("fnode: checking torch and the GPUs; a node may have to install packages first");
     let mut results = try_join_all(nodes.iter().map(|node| check_node(probes, node))).await?;
     let mut findings: Vec<Finding> = results.iter().flat_map(|result| result.findings.clone()).collect();
@@ -102,7 +103,7 @@ fn ring<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
     items.iter().zip(items.iter().cycle().skip(1))
 }
 
-async fn check_node<'a>(probes: &Probes, node: &'a NodeStatus) -> Result<NodeResult<'a>, CliError> {
+async fn check_node<'a>(probes: &Probes, node: &'a NodeStatus) -> Result<NodeResult<'a>, ClientError> {
     let mut result = NodeResult { node, findings: Vec::new(), runs_jobs: false, has_torch: false, vendor: None };
     if let Some(problem) = crate::doctor::cluster::problem(node) {
         result.findings.push(Finding { subject: node.name.clone(), verdict: Verdict::Bad, ..problem });
@@ -157,7 +158,7 @@ async fn check_node<'a>(probes: &Probes, node: &'a NodeStatus) -> Result<NodeRes
 }
 
 /// Sums a tensor over the GPUs of one node. On many workstations, that hangs until P2P is turned off.
-async fn check_together(probes: &Probes, node: &NodeStatus, gpus: &[&GpuInfo]) -> Result<Vec<Finding>, CliError> {
+async fn check_together(probes: &Probes, node: &NodeStatus, gpus: &[&GpuInfo]) -> Result<Vec<Finding>, ClientError> {
     let of_vendor =
         |vendor: &str| gpus.iter().filter(|gpu| gpu.vendor == vendor && !gpu.uuid.starts_with("MIG-")).count();
     let Some((vendor, count)) = ["nvidia", "amd"].map(|it| (it, of_vendor(it) as u32)).into_iter().find(|it| it.1 > 1)
@@ -201,7 +202,7 @@ fn judge_card(probed: &ProbeResult, gpu: &GpuInfo) -> Finding {
     }
 }
 
-async fn move_checkpoint(probes: &Probes, from: &NodeStatus, to: &NodeStatus) -> Result<Vec<Finding>, CliError> {
+async fn move_checkpoint(probes: &Probes, from: &NodeStatus, to: &NodeStatus) -> Result<Vec<Finding>, ClientError> {
     let request = SubmitRequest { nodes: [from.id.clone()].into(), ..probes.request("save", &[from, to]) };
     let mut probed = probes.run(&request).await?;
     if probed.has_passed("checkpoint") {
@@ -210,7 +211,11 @@ async fn move_checkpoint(probes: &Probes, from: &NodeStatus, to: &NodeStatus) ->
     Ok(probed.findings(&format!("{} to {}", from.name, to.name), "checkpoint"))
 }
 
-async fn check_pair(probes: &Probes, one: &NodeResult<'_>, other: &NodeResult<'_>) -> Result<Vec<Finding>, CliError> {
+async fn check_pair(
+    probes: &Probes,
+    one: &NodeResult<'_>,
+    other: &NodeResult<'_>,
+) -> Result<Vec<Finding>, ClientError> {
     let (place, has_torch) = (format!("{} and {}", other.node.name, one.node.name), one.has_torch && other.has_torch);
     let mut request = probes.request(if has_torch { "reduce" } else { "link" }, &[one.node, other.node]);
     (request.node_count, request.processes) = (Some(NodeCountInfo { min: 2, max: 2 }), Some(1));

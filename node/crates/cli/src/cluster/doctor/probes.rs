@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::follow::{how, wait};
 use crate::output::time::now_unix_ms;
 use client::Client;
-use client::error::CliError;
+use client::error::ClientError;
 
 /// The beginning of a line with a finding.
 const MARK: &str = "finding: ";
@@ -72,7 +72,7 @@ impl Probes {
         }
     }
 
-    pub(super) async fn run(&self, request: &SubmitRequest) -> Result<ProbeResult, CliError> {
+    pub(super) async fn run(&self, request: &SubmitRequest) -> Result<ProbeResult, ClientError> {
         self.finish(&self.submit(request).await?).await
     }
 
@@ -81,7 +81,7 @@ impl Probes {
         &self,
         request: &SubmitRequest,
         count: usize,
-    ) -> Result<Vec<ProbeResult>, CliError> {
+    ) -> Result<Vec<ProbeResult>, ClientError> {
         let start = |_| async { self.watch(&self.submit(request).await?, true).await };
         let mut results = try_join_all((0..count).map(start)).await?;
         join_all(results.iter().map(|result| self.stop(&result.job.line.id))).await;
@@ -99,7 +99,7 @@ impl Probes {
         earlier: &ProbeResult,
         check: &str,
         node: &NodeStatus,
-    ) -> Result<ProbeResult, CliError> {
+    ) -> Result<ProbeResult, ClientError> {
         let options = vec![format!("--name=doctor-{check}"), "--node=none".to_owned(), format!("--node={}", node.id)];
         let request = RerunRequest { command: Some(command(check)), options, resume: true, ..RerunRequest::default() };
         let route = format!("/jobs/{}/rerun", earlier.job.line.id);
@@ -113,7 +113,7 @@ impl Probes {
         join_all(ids.iter().map(|id| self.stop(id))).await;
     }
 
-    async fn submit(&self, request: &SubmitRequest) -> Result<String, CliError> {
+    async fn submit(&self, request: &SubmitRequest) -> Result<String, ClientError> {
         let id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
         self.unfinished.borrow_mut().insert(id.clone());
         let request = SubmitRequest { id: id.clone(), ..request.clone() };
@@ -121,7 +121,7 @@ impl Probes {
         Ok(id)
     }
 
-    async fn finish(&self, id: &str) -> Result<ProbeResult, CliError> {
+    async fn finish(&self, id: &str) -> Result<ProbeResult, ClientError> {
         let result = self.watch(id, false).await?;
         self.stop(id).await;
         Ok(result)
@@ -138,7 +138,7 @@ impl Probes {
     }
 
     /// Waits until the job has ended or its time is over. A job that `stays` is done with its first finding.
-    async fn watch(&self, id: &str, stays: bool) -> Result<ProbeResult, CliError> {
+    async fn watch(&self, id: &str, stays: bool) -> Result<ProbeResult, ClientError> {
         let (mut client, began) = (self.client.another(), Instant::now());
         let limit =
             Some(self.template.timeout_s).filter(|&seconds| seconds > 0).map_or(Duration::MAX, Duration::from_secs);

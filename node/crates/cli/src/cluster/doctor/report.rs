@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::output::{Printer, serde_text, table};
-use client::error::CliError;
+use client::error::ClientError;
 
 const HIDDEN: &str = "***";
 /// A word of this length with a digit may be a token or an id.
@@ -26,7 +26,7 @@ struct Shown<'a> {
     report: Option<&'a str>,
 }
 
-pub(crate) fn print(findings: &[Finding], report: Option<&str>, output: Printer) -> Result<Exit, CliError> {
+pub(crate) fn print(findings: &[Finding], report: Option<&str>, output: Printer) -> Result<Exit, ClientError> {
     output.print(&Shown { findings, report }, |_| {
         let rows = findings.iter().map(|Finding { subject, verdict, text, remedy }| {
             let colour = match verdict {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::args::ExportFormat;
 use api::job::columns::{number, special, text};
-use client::error::CliError;
+use client::error::ClientError;
 
 /// The type of a column. A column with values of different types is text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Sheet {
         format: ExportFormat,
         columns: Vec<SheetColumn>,
         mut out: Box<dyn Write + Send>,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, ClientError> {
         let to = match format {
             ExportFormat::Csv => {
                 let names: Vec<String> = columns.iter().map(|column| quoted(&inert(&column.name))).collect();
@@ -76,14 +76,14 @@ impl Sheet {
             #[cfg(not(feature = "parquet"))]
             ExportFormat::Parquet => {
                 let what = "this build of fnode cannot write Parquet";
-                return Err(CliError::usage(what, "export as CSV, or build fnode with its default features"));
+                return Err(ClientError::usage(what, "export as CSV, or build fnode with its default features"));
             }
         };
         Ok(Self { columns, to })
     }
 
     /// Adds a row. It has a value for each column, or null.
-    pub(crate) fn push(&mut self, row: Vec<Value>) -> Result<(), CliError> {
+    pub(crate) fn push(&mut self, row: Vec<Value>) -> Result<(), ClientError> {
         match &mut self.to {
             To::Csv(out) => {
                 let cell = |value: &Value| quoted(&value.as_str().map_or_else(|| text(value), inert));
@@ -103,7 +103,7 @@ impl Sheet {
     }
 
     /// Writes the remaining rows and the end of the file.
-    pub(crate) fn finish(self) -> Result<(), CliError> {
+    pub(crate) fn finish(self) -> Result<(), ClientError> {
         match self.to {
             To::Csv(mut out) | To::Json(mut out) => out.flush().map_err(broken),
             #[cfg(feature = "parquet")]
@@ -124,8 +124,8 @@ fn quoted(text: &str) -> String {
 }
 
 /// It is not an error if the reader has closed the pipe.
-fn broken(error: io::Error) -> CliError {
-    if error.kind() == io::ErrorKind::BrokenPipe { CliError::OutputClosed } else { CliError::Output(error) }
+fn broken(error: io::Error) -> ClientError {
+    if error.kind() == io::ErrorKind::BrokenPipe { ClientError::OutputClosed } else { ClientError::Output(error) }
 }
 
 #[cfg(test)]
@@ -191,7 +191,7 @@ mod tests {
                     sheet.push(vec![json!(1)])?;
                     sheet.finish()
                 });
-            assert!(matches!(result, Err(CliError::OutputClosed)), "{format:?}: {result:?}");
+            assert!(matches!(result, Err(ClientError::OutputClosed)), "{format:?}: {result:?}");
         }
     }
 }

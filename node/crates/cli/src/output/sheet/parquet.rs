@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{ColumnKind, SheetColumn, broken};
 use api::job::columns::{number, text};
-use client::error::CliError;
+use client::error::ClientError;
 
 /// Number of rows in a row group of a Parquet file. They are held in memory. Large groups are faster to read, and a
 /// row has at most a few KiB.
@@ -27,13 +27,13 @@ pub(super) struct ParquetFile {
 }
 
 impl ParquetFile {
-    pub(super) fn new(columns: &[SheetColumn], out: Box<dyn Write + Send>) -> Result<Self, CliError> {
+    pub(super) fn new(columns: &[SheetColumn], out: Box<dyn Write + Send>) -> Result<Self, ClientError> {
         let properties = Arc::new(WriterProperties::builder().build());
         let writer = SerializedFileWriter::new(out, schema(columns).map_err(refused)?, properties);
         Ok(Self { writer: writer.map_err(refused)?, rows: Vec::new() })
     }
 
-    pub(super) fn push(&mut self, columns: &[SheetColumn], row: Vec<Value>) -> Result<(), CliError> {
+    pub(super) fn push(&mut self, columns: &[SheetColumn], row: Vec<Value>) -> Result<(), ClientError> {
         self.rows.push(row);
         if self.rows.len() < GROUP_ROWS {
             return Ok(());
@@ -41,7 +41,7 @@ impl ParquetFile {
         write_group(&mut self.writer, columns, &std::mem::take(&mut self.rows)).map_err(refused)
     }
 
-    pub(super) fn finish(mut self, columns: &[SheetColumn]) -> Result<(), CliError> {
+    pub(super) fn finish(mut self, columns: &[SheetColumn]) -> Result<(), ClientError> {
         if !self.rows.is_empty() {
             write_group(&mut self.writer, columns, &self.rows).map_err(refused)?;
         }
@@ -111,13 +111,13 @@ fn present<'a, T>(values: impl Iterator<Item = &'a Value>, read: impl Fn(&Value)
     (there, levels)
 }
 
-fn refused(error: ParquetError) -> CliError {
+fn refused(error: ParquetError) -> ClientError {
     match error {
         ParquetError::External(source) => match source.downcast::<io::Error>() {
             Ok(error) => broken(*error),
-            Err(source) => CliError::Output(io::Error::other(source)),
+            Err(source) => ClientError::Output(io::Error::other(source)),
         },
-        error => CliError::Output(io::Error::other(error)),
+        error => ClientError::Output(io::Error::other(error)),
     }
 }
 

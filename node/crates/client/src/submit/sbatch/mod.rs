@@ -15,7 +15,7 @@ use proto::model::sharing::BATCH_COMMAND;
 pub(super) use proto::model::sharing::is_batch;
 
 use crate::Client;
-use crate::error::CliError;
+use crate::error::ClientError;
 use crate::submit::stored;
 
 /// Headers are read once. So this refuses earlier work with other tasks, or with the files of `dir` and other headers.
@@ -24,9 +24,9 @@ pub(super) async fn check_kept(
     dir: Option<&Path>,
     job: &SubmitRequest,
     given: &Options,
-) -> Result<(), CliError> {
+) -> Result<(), ClientError> {
     let Some(script) = job.command.get(BATCH_COMMAND.len()).filter(|_| is_batch(&job.command)) else { return Ok(()) };
-    let refuse = |what: String| Err(CliError::usage(what, format!("give the script anew, with --sbatch {script}")));
+    let refuse = |what: String| Err(ClientError::usage(what, format!("give the script anew, with --sbatch {script}")));
     if let Some(name) = ["cpus", "gpus", "nodes", "array", "signal"].into_iter().find(|name| given.has(name)) {
         return refuse(format!("with another --{name}, the script would keep its earlier SLURM_* variables"));
     }
@@ -36,7 +36,7 @@ pub(super) async fn check_kept(
     let Some(old) = stored::text(client, &files, script).await else {
         return refuse(format!("this node lacks the earlier {script}, so its headers cannot be compared"));
     };
-    let new = crate::submit::desk::read(&dir.join(script));
+    let new = crate::text_file::read_if_small(&dir.join(script));
     let [old, new] = [old, new].map(|text| headers::read(&text, &mut Vec::new()).unwrap_or_default());
     let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
     let changed: BTreeSet<String> = changed.map(|name| format!("--{name}")).collect();
@@ -51,10 +51,10 @@ pub(super) async fn check_kept(
 
 /// The modules and the environments that a script in `dir` may ask for although its node lacks them: those that
 /// `fnode.toml` lists, that of `environment.yml`, and the active one.
-pub fn provided(dir: &Path) -> Result<Vec<String>, CliError> {
-    let mut names = local::project_file::read(dir).map_err(CliError::Wrong)?.provided;
+pub fn provided(dir: &Path) -> Result<Vec<String>, ClientError> {
+    let mut names = local::project_file::read(dir).map_err(ClientError::Wrong)?.provided;
     for file in ["environment.yml", "environment.yaml"] {
-        let text = crate::submit::desk::read(&dir.join(file));
+        let text = crate::text_file::read_if_small(&dir.join(file));
         let name = text.lines().find_map(|line| line.strip_prefix("name:")?.split_whitespace().next());
         names.extend(name.map(|name| name.trim_matches(['"', '\'']).to_owned()));
     }
