@@ -160,11 +160,15 @@ class Directories(unittest.TestCase):
         until(lambda: self.directories() <= {"spare"}, self.directories)
         return json.loads(self.ada.run("logs", self.job).splitlines()[0])
 
+    def outputs(self, job):
+        """The id of their manifest would also cover their times."""
+        return self.ada.json("job", "show", job)["outputs"]["files"], self.ada.json("job", "files", job)["files"]
+
     def check_that_nothing_shows(self):
         first = self.run_job(VANDAL)
-        outputs = self.ada.json("job", "show", self.job)["outputs"]
+        outputs = self.outputs(self.job)
         self.assertEqual(self.run_job(VANDAL), first)
-        self.assertEqual(self.ada.json("job", "show", self.job)["outputs"], outputs)
+        self.assertEqual(self.outputs(self.job), outputs)
         return first
 
     @pytest.mark.gate
@@ -228,7 +232,7 @@ class Directories(unittest.TestCase):
             # Unlike `run_job`, it does not read all files.
             job = self.ada.json("submit", "p", "--wait", "--", "sh", "-ec", script)["id"]
             until(lambda: self.directories() == {"spare"}, self.directories)
-            seen.append((self.ada.json("job", "show", job)["outputs"], "loss" in self.ada.run("job", "show", job)))
+            seen.append((self.outputs(job), "loss" in self.ada.run("job", "show", job)))
         self.assertEqual(seen, [(seen[0][0], True)] * 3)
 
     def test_a_node_without_room_keeps_nothing(self):
