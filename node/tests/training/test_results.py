@@ -254,7 +254,7 @@ class TwoNodes(ResultsCase):
         self.assertIn("must run on this machine, but its node takes no jobs", done.stdout + done.stderr)
         self.assertEqual((done.returncode > 0, len(self.answer("jobs", node="b")["jobs"])), (True, 2))
 
-    def test_a_local_job_of_foundations_leaves_only_a_node_that_is_too_small(self):
+    def test_a_local_job_of_foundations_is_refused_if_its_node_is_too_small(self):
         self.lab.start("small", "--cpus", "1", "--memory", "400MiB", "--gpus", "0")
         self.lab.meet()
         self.write("main.py", "")
@@ -271,12 +271,8 @@ class TwoNodes(ResultsCase):
                 call = f"foundations.submit(scheduler_config='local', stream_job_logs=False, {needs})"
                 code = f"import foundations; print({call}.job_name())"
                 done = self.lab.execute(["python3", "-B", "-c", code], variables, cwd=self.project)
-                self.assertEqual(done.returncode, 0, done.stderr)
-                warnings = re.findall("the node of this machine has (.*), so", done.stdout + done.stderr)
-                self.assertEqual(warnings, [lack] if lack else [])
-                job = self.answer("job", "show", done.stdout.split()[-1], node="small")
-                self.assertEqual(len(job["nodes"]), 0 if lack else 1)
-                if "gpus" not in needs:
-                    self.lab.run("small", "job", "wait", job["id"])
-                    node = self.answer("job", "show", job["id"], node="small")["node"]["name"]
-                    self.assertIn(node, ("a", "b") if lack else ("small",))
+                refusals = re.findall("but its node has (.*);", done.stderr)
+                self.assertEqual((refusals, done.returncode), ([lack], 1) if lack else ([], 0), done.stderr)
+                if not lack:
+                    self.lab.run("small", "job", "wait", job := done.stdout.split()[-1])
+                    self.assertEqual(self.answer("job", "show", job, node="small")["node"]["name"], "small")
