@@ -575,6 +575,11 @@ pub(crate) fn exit_of(job: &JobDetails, propagate: bool) -> Exit {
     }
 }
 
+/// A note for a result that only this node has stored. It can still change.
+pub(crate) fn alone(job: &JobLine) -> &'static str {
+    if job.provisional { " (only stored on this node)" } else { "" }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -585,9 +590,4 @@ mod tests {
         assert!(is_passing(&refusal(ErrorCode::Timeout)));
         assert!(!is_passing(&refusal(ErrorCode::NotFound)));
     }
-}
-
-/// A note for a result that only this node has stored. It can still change.
-pub(crate) fn alone(job: &JobLine) -> &'static str {
-    if job.provisional { " (only stored on this node)" } else { "" }
 }
