@@ -1,5 +1,7 @@
 """A job has the Python and the packages that its command has by hand, or it does not start."""
 
+import base64
+import hashlib
 import json
 import os
 import subprocess
@@ -69,8 +71,14 @@ class Environments(ActiveCase):
         self.add_wheel("local", "mine", "1.0")
         site = self.make(self.private, "tinya==1.0", *self.index.glob("local/mine/*"))
         (site / "loose.py").write_text("")
-        (site / "tinya/__init__.py").write_text("V = 'edited'")
+        # Unlike real wheels, those of these tests list no hashes.
+        module, record = site / "tinya/__init__.py", site / "tinya-1.0.dist-info/RECORD"
+        digest = base64.urlsafe_b64encode(hashlib.sha256(module.read_bytes()).digest()).decode().rstrip("=")
+        record.write_text(f"tinya/__init__.py,sha256={digest},{module.stat().st_size}\n")
+        os.utime(record, (1, 1))
         self.activate(self.private)
+        self.assert_not_started(self.python(SHOW), r"no index has mine from .*\.whl, loose.py;")
+        module.write_text("V = 'edited'")
         for options in [], ["--active-env"]:
             cause = r"no index has mine from .*\.whl, your edit \S+ of tinya/__init__.py, loose.py"
             self.assert_not_started(self.python(SHOW, *options), cause)
