@@ -25,7 +25,7 @@ class Packages(desk_case.DeskCase):
         for options in [], ["--environment", "lenient"], ["--no-env"]:
             script = f"python3 -m pip install -q {new} > $TMPDIR/log 2>&1 || cat $TMPDIR/log; first; second"
             self.assertEqual(self.sh(f"{script}; python3 -c 'import second'", *options).stdout, "first 2\nsecond 1\n")
-            self.assertIn("No module named 'second'", self.sh("python3 -c 'import second'", *options, code=1).stdout)
+            self.assertIn("No module named 'second'", self.sh("python3 -c 'import second'", *options, code=1).stderr)
         self.assertEqual(self.sh("first").stdout, "first 1\n")
 
     def test_the_packages_are_those_of_the_directory_in_which_the_job_starts(self):
