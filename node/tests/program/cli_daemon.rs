@@ -359,7 +359,7 @@ fn gc_lists_what_fills_the_disk_and_asks_before_last_copies_go() {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(node.ok(&["env", "gc", "--yes"]).starts_with("removed 1 environment (667.6 MiB)"));
-    let line = "nothing was removed: 1 file of ended jobs (97.7 KiB) is on no other reachable node; use --yes";
+    let line = "nothing was removed: 2 files of ended jobs (97.7 KiB) are on no other reachable node; use --yes";
     node.refused(&["gc", "--max-size", "1B"], 2, line);
     let freed = node.json(&["gc", "--max-size", "1B", "--yes"]);
     assert!(freed["freed_bytes"].as_u64() >= Some(100_000), "{freed}");

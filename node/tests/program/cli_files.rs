@@ -90,11 +90,9 @@ fn files_are_listed_and_fetched_on_another_node_before_and_after_the_end() {
 
         for command in ["files", "get"] {
             for wrong in ["log", ".git", ".git/config", "pipe", "seed/x"] {
-                alpha.refused(
-                    &["job", command, id, "seed", wrong],
-                    1,
-                    &format!("job {id} has no file {wrong:?}; list"),
-                );
+                // `get` looks only among the files that the job has written.
+                let cause = if command == "get" { "has no".to_owned() } else { format!("has no file {wrong:?}; list") };
+                alpha.refused(&["job", command, id, "seed", wrong], 1, &format!("job {id} {cause}"));
             }
             alpha.refused(&["job", command, id, "../log"], 2, "\"../log\" is not inside the directory of the job");
         }

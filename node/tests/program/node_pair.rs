@@ -165,7 +165,7 @@ async fn a_job_submitted_on_one_node_runs_on_another_and_is_read_on_both() {
     let record = a.handle.job(job).unwrap().unwrap();
     let outputs = record.attempts.values().next().unwrap().finished.clone().unwrap().outputs.unwrap();
     let manifest = a.handle.replication().fetch_bundle(outputs.manifest).await.unwrap();
-    assert_eq!(manifest.files[0].path, "result.txt");
+    assert_eq!(proto::directory::times::without_times(manifest).files[0].path, "result.txt");
     for (node, text) in [(&b.handle, "from b"), (&a.handle, "from a")] {
         let note = Box::new(ProjectNote { user: "tester".to_owned(), text: text.to_owned() });
         node.write(Event::ProjectNoted { project: "pair".to_owned(), note }).await.unwrap();

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::model::blob::{ContentId, FileKind, Manifest, ManifestFile};
+use crate::model::job::BundleRef;
 
 /// The entry of a manifest that has its [`FileTimes`]. It is never unpacked or listed.
 pub const TIMES_FILE: &str = ".fnode.times";
@@ -89,6 +90,19 @@ impl FileTimes {
         let (pairs, []) = numbers.as_chunks::<2>() else { return None };
         let entries = Vec::from_iter(pairs.iter().map(|pair| pair.map(i64::from_le_bytes)));
         entries.is_sorted().then_some(Self { started_ns, ended_ns, entries })
+    }
+}
+
+impl BundleRef {
+    /// `id` is that of `manifest`. Its list of times does not count, because users never see it.
+    #[must_use]
+    pub fn of(id: ContentId, manifest: &Manifest) -> Self {
+        let (lists, bytes) = match manifest.get(TIMES_FILE).map(|file| &file.kind) {
+            Some(FileKind::File { size, .. }) => (1, *size),
+            _ => (0, 0),
+        };
+        let files = u32::try_from(manifest.files.len() - lists).unwrap_or(u32::MAX);
+        Self { manifest: id, total_bytes: manifest.total_bytes().saturating_sub(bytes), files }
     }
 }
 

@@ -138,19 +138,6 @@ pub struct BundleRef {
     pub files: u32,
 }
 
-impl BundleRef {
-    /// `id` is that of `manifest`. Its list of times does not count, because users never see it.
-    #[must_use]
-    pub fn of(id: ContentId, manifest: &crate::Manifest) -> Self {
-        let (lists, bytes) = match manifest.get(crate::directory::times::TIMES_FILE).map(|file| &file.kind) {
-            Some(super::blob::FileKind::File { size, .. }) => (1, *size),
-            _ => (0, 0),
-        };
-        let files = u32::try_from(manifest.files.len() - lists).unwrap_or(u32::MAX);
-        Self { manifest: id, total_bytes: manifest.total_bytes().saturating_sub(bytes), files }
-    }
-}
-
 /// The Python environment that a job needs. Nodes cache environments by the content of this specification.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EnvironmentSpec {

@@ -113,7 +113,7 @@ options! {
     optional_steps: Vec<JobId>,
     /// The variables of its user's shell. There is one, until a change adds the present shell for the node to merge.
     shell: Vec<ShellRef>,
-    /// The content id of [`crate::directory::STANDARD_INPUT_FILE`] in its bundle, if its command reads that.
+    /// The content id of the file `.fnode.input` in its bundle, if its command reads that.
     standard_input: String,
 }
 

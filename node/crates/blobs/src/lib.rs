@@ -122,6 +122,6 @@ impl std::ops::Deref for BlobStore {
 mod golden_tests {
     #[test]
     fn golden_files_are_complete() {
-        fixtures::golden::check_coverage(&[], &[]);
+        fixtures::golden::check_coverage(&[], &[("ChosenEntries", "a response of the API, never stored")]);
     }
 }

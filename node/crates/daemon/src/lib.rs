@@ -97,6 +97,7 @@ mod golden_tests {
             ("NodeNews", "an event of the API, never stored"),
             ("CheckProgress", "JSON with defaults; without it, a check begins again"),
             ("DiskStatus", "JSON with defaults, never stored"),
+            ("FoundTimes", "JSON in the directory of one attempt; without it, the times are read again"),
             ("NodeRules", "JSON with defaults, which each node writes again if it differs"),
         ];
         fixtures::golden::check_coverage(&[], &excused);

@@ -28,7 +28,10 @@ mod golden_tests {
     fn golden_files_are_complete() {
         fixtures::golden::check_coverage(
             &["container"],
-            &[("InstallOrder", "passed to a process of the same program")],
+            &[
+                ("InstallOrder", "passed to a process of the same program"),
+                ("HomeOverlay", "JSON in a variable of an order, never stored"),
+            ],
         );
     }
 }

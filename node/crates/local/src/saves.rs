@@ -24,14 +24,14 @@ pub struct FetchedResults {
     /// The job from which each path has come.
     pub files: BTreeMap<String, String>,
     /// The programs of these jobs. A job that was deleted has none.
-    pub programs: BTreeMap<String, Program>,
+    pub programs: BTreeMap<String, JobProgram>,
 }
 
 /// What a command runs, whatever its arguments are: `train.py` for `torchrun --nproc-per-node 2 train.py --lr 0.1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Program(BTreeSet<String>);
+pub struct JobProgram(BTreeSet<String>);
 
-impl Program {
+impl JobProgram {
     /// `chdir` is where the command starts.
     #[must_use]
     pub fn of(command: &[String], chdir: Option<&str>) -> Self {
@@ -147,7 +147,7 @@ fn is_listed(job: &SubmitRequest, path: &str) -> bool {
 /// written, and those at its checkpoint paths. A file that the user has asked for is none of them.
 fn of_other_runs<'a>(job: &SubmitRequest, files: &Manifest, fetched: &'a FetchedResults) -> BTreeMap<&'a str, &'a str> {
     let options = options_of(job, files);
-    let program = Program::of_request(job);
+    let program = JobProgram::of_request(job);
     let named = named_paths(&job.command, job.chdir.as_deref());
     let mut found = BTreeMap::new();
     for (path, origin) in fetched.files.iter().filter(|(path, _)| files.get(path).is_some()) {
@@ -238,8 +238,8 @@ mod tests {
     use super::*;
 
     /// `|` separates the words.
-    fn program(command: &str, chdir: Option<&str>) -> Program {
-        Program::of(&Vec::from_iter(command.split('|').map(str::to_owned)), chdir)
+    fn program(command: &str, chdir: Option<&str>) -> JobProgram {
+        JobProgram::of(&Vec::from_iter(command.split('|').map(str::to_owned)), chdir)
     }
 
     #[test]

@@ -7,9 +7,9 @@ use proto::directory::{EntryWriter, LocalEntry};
 use proto::model::blob::FileKind;
 
 use crate::record::{FetchedFile, size_of};
-use crate::{Change, Directory, Entry, Merger, Side};
+use crate::{Change, DiskEntry, MergedDirectory, Merger, Side};
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     /// Returns false if the rule for whole files applies.
     pub(crate) fn append(&mut self, from: &str, path: &str, made: &FileKind, local: &LocalEntry) -> io::Result<bool> {
         let Some(given) = self.given(path).cloned() else { return Ok(false) };
@@ -72,7 +72,7 @@ impl<D: Directory> Merger<D> {
     /// Whether a file begins with `given`, and was appended to.
     pub(crate) fn extends(&self, side: Side, path: &str, given: &FileKind) -> io::Result<bool> {
         let &FileKind::File { content, size, .. } = given else { return Ok(false) };
-        if !matches!(self.directory.entry(side, path), Some(Entry::File { size: now, .. }) if now > size)
+        if !matches!(self.directory.entry(side, path), Some(DiskEntry::File { size: now, .. }) if now > size)
             || self.directory.content(side, path, size)? != content
         {
             return Ok(false);
@@ -84,7 +84,7 @@ impl<D: Directory> Merger<D> {
     /// The bytes after `given`. `None` if the file does not begin with it, or if they are too many.
     fn added(&self, side: Side, path: &str, given: &FileKind) -> io::Result<Option<Vec<u8>>> {
         match self.directory.entry(side, path) {
-            Some(Entry::File { size, .. }) if self.extends(side, path, given)? => {
+            Some(DiskEntry::File { size, .. }) if self.extends(side, path, given)? => {
                 self.directory.bytes(side, path, size_of(Some(given))..size)
             }
             _ => Ok(None),

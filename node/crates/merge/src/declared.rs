@@ -7,7 +7,7 @@ use proto::directory::{FETCHED_MARK, LocalEntry, is_in_repository};
 use proto::model::blob::FileKind;
 
 use crate::units::Detours;
-use crate::{Change, Directory, Entry, Merger, has_path};
+use crate::{Change, DiskEntry, MergedDirectory, Merger, has_path};
 
 /// A wrong declaration must not cost the user a file.
 const REPLACED: &str = ".fnode-replaced";
@@ -20,7 +20,7 @@ struct RetiredFiles {
     has_moved: bool,
 }
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     pub(crate) fn clear_declared(&mut self, made: &Manifest, detours: &mut Detours) {
         for path in self.declared.clone().iter().filter(|path| has_path(made, path)) {
             if self.has_later_result(path) {
@@ -55,7 +55,7 @@ impl<D: Directory> Merger<D> {
             }
             return Ok(());
         }
-        let is_link = matches!(self.entry(path), Some(Entry::Link { .. }));
+        let is_link = matches!(self.entry(path), Some(DiskEntry::Link { .. }));
         let is_old = matches!(local, LocalEntry::Present { is_older_than_job: true, .. })
             || (is_link && made.below(path).is_empty());
         if !is_old || local.equals(new) {

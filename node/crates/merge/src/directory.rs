@@ -20,7 +20,7 @@ pub enum Side {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum Entry {
+pub enum DiskEntry {
     File {
         size: u64,
         executable: bool,
@@ -98,9 +98,9 @@ pub enum Change {
 }
 
 /// The disk of this machine, or the answers of a laptop about its own.
-pub trait Directory {
+pub trait MergedDirectory {
     /// It does not follow a link at `path`.
-    fn entry(&self, side: Side, path: &str) -> Option<Entry>;
+    fn entry(&self, side: Side, path: &str) -> Option<DiskEntry>;
     /// Makes a network file system forget what it has cached about a file of the user.
     fn refresh(&self, _path: &str) {}
     /// The first names in a directory of the user, in any order.

@@ -14,7 +14,7 @@ use proto::model::blob::FileKind;
 use proto::{ContentId, Manifest};
 use serde::{Deserialize, Serialize};
 
-use crate::directory::{Change, Directory, Entry, Side};
+use crate::directory::{Change, DiskEntry, MergedDirectory, Side};
 use crate::record::{FetchRecord, FetchedFile, JobOrder};
 use crate::{Merger, manifest_of};
 
@@ -76,7 +76,7 @@ enum Question {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Answer {
-    entry: Option<Entry>,
+    entry: Option<DiskEntry>,
     /// The inode of the entry. Where names ignore case, two of them can have the same.
     inode: String,
     modified_ns: Option<i64>,
@@ -90,7 +90,7 @@ struct Answer {
 /// What a change has put at a path of the user.
 #[derive(Clone)]
 struct PlannedEntry {
-    entry: Entry,
+    entry: DiskEntry,
     /// Where the laptop has the content before any change. `None` for a directory, and after an addition.
     origin: Option<(Side, String)>,
 }
@@ -207,15 +207,16 @@ impl AnsweredDirectory {
     fn put(&mut self, path: &str, new: PlannedEntry) -> io::Result<()> {
         for above in ancestors(path) {
             match self.entry(Side::User, above) {
-                Some(Entry::Directory) => {}
+                Some(DiskEntry::Directory) => {}
                 Some(_) => return Err(io::ErrorKind::NotADirectory.into()),
                 None => {
-                    self.planned.insert(above.to_owned(), Some(PlannedEntry { entry: Entry::Directory, origin: None }));
+                    self.planned
+                        .insert(above.to_owned(), Some(PlannedEntry { entry: DiskEntry::Directory, origin: None }));
                 }
             }
         }
-        if self.entry(Side::User, path) == Some(Entry::Directory) {
-            if new.entry == Entry::Directory {
+        if self.entry(Side::User, path) == Some(DiskEntry::Directory) {
+            if new.entry == DiskEntry::Directory {
                 return Ok(());
             }
             self.check_empty(path)?;
@@ -235,13 +236,15 @@ impl AnsweredDirectory {
     }
 }
 
-impl Directory for AnsweredDirectory {
-    fn entry(&self, side: Side, path: &str) -> Option<Entry> {
+impl MergedDirectory for AnsweredDirectory {
+    fn entry(&self, side: Side, path: &str) -> Option<DiskEntry> {
         if side == Side::Job {
             return self.downloads.get(path).map(|file| match &file.kind {
-                &FileKind::File { size, executable, .. } => Entry::File { size, executable, changed_unix_ms: u64::MAX },
-                FileKind::Link(target) => Entry::Link { target: target.clone() },
-                FileKind::EmptyDirectory => Entry::Directory,
+                &FileKind::File { size, executable, .. } => {
+                    DiskEntry::File { size, executable, changed_unix_ms: u64::MAX }
+                }
+                FileKind::Link(target) => DiskEntry::Link { target: target.clone() },
+                FileKind::EmptyDirectory => DiskEntry::Directory,
             });
         }
         if self.is_planned(path) {

@@ -1,7 +1,7 @@
 //! Applies the changes of a job to the directory that was submitted, where its user may have gone on working.
 //! Start with [`Merger::apply`]. `proto::directory` has the rule for each path, and `docs/design/fetching.md` the reasons.
 //!
-//! The crate touches no disk. The command line gives it a [`Directory`] of its own, and a node gives it that of a
+//! The crate touches no disk. The command line gives it a [`MergedDirectory`] of its own, and a node gives it that of a
 //! [`laptop`].
 
 mod appends;
@@ -24,7 +24,7 @@ use proto::directory::{EntryWriter, FetchAction, LocalEntry, is_in_repository, i
 use proto::model::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile};
 
-pub use directory::{Change, Directory, Entry, Side};
+pub use directory::{Change, DiskEntry, MergedDirectory, Side};
 use overlaps::Overlaps;
 use record::JobOrder;
 pub use record::{FetchRecord, FetchedFile, MARKS_MAX, size_of};
@@ -99,7 +99,7 @@ fn is_for_user(path: &str) -> bool {
     !is_in_repository(path) && !is_metadata_file(path)
 }
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     /// `given` are the submitted files. Without them, only the `writes` of the job replace anything.
     pub fn new(directory: D, job: &JobDetails, given: Manifest) -> Self {
         let submitted_unix_ms = job.files_unix_ms.unwrap_or(job.line.submitted_unix_ms);
@@ -347,7 +347,7 @@ impl<D: Directory> Merger<D> {
                 && !self.overlaps.superseded.contains(&path)
                 && !self.overlaps.yielded.contains(&path)
                 && self.obstacle(&path).is_none()
-                && matches!(self.entry(&path), Some(Entry::File { .. } | Entry::Directory))
+                && matches!(self.entry(&path), Some(DiskEntry::File { .. } | DiskEntry::Directory))
             {
                 let set = self.directory.apply(Change::SetMode { path: path.clone(), mode });
                 self.note_failure(&path, set);
@@ -359,21 +359,21 @@ impl<D: Directory> Merger<D> {
         self.given.get(path).map(|file| &file.kind)
     }
 
-    fn entry(&self, path: &str) -> Option<Entry> {
+    fn entry(&self, path: &str) -> Option<DiskEntry> {
         self.directory.entry(Side::User, path)
     }
 
     fn is_directory(&self, path: &str) -> bool {
-        self.entry(path) == Some(Entry::Directory)
+        self.entry(path) == Some(DiskEntry::Directory)
     }
 
     fn is_file(&self, path: &str) -> bool {
-        matches!(self.entry(path), Some(Entry::File { .. }))
+        matches!(self.entry(path), Some(DiskEntry::File { .. }))
     }
 
     /// The first file or link that is where `path` needs a directory.
     fn obstacle<'a>(&self, path: &'a str) -> Option<&'a str> {
-        ancestors(path).find(|above| self.entry(above).is_some_and(|entry| entry != Entry::Directory))
+        ancestors(path).find(|above| self.entry(above).is_some_and(|entry| entry != DiskEntry::Directory))
     }
 
     /// What the user has at `path`. A file is hashed only if it has the size of a known version, such as `made`.
@@ -383,9 +383,9 @@ impl<D: Directory> Merger<D> {
         let fetched = self.record.get(path);
         let versions = [made, self.given(path), fetched.and_then(|file| file.kind.as_ref())];
         let is_older_than_job =
-            matches!(entry, Entry::File { changed_unix_ms, .. } if changed_unix_ms < self.submitted_unix_ms);
+            matches!(entry, DiskEntry::File { changed_unix_ms, .. } if changed_unix_ms < self.submitted_unix_ms);
         let kind = match entry {
-            Entry::File { size, .. } if !versions.iter().any(|kind| is_file_of(*kind, size)) => None,
+            DiskEntry::File { size, .. } if !versions.iter().any(|kind| is_file_of(*kind, size)) => None,
             entry => self.read_kind(path, entry),
         };
         // Bytes of the user's that were not sent with this job are not its to replace.
@@ -395,14 +395,14 @@ impl<D: Directory> Merger<D> {
     }
 
     /// `None` for what no manifest can have, and for what cannot be read. Both count as edits.
-    fn read_kind(&self, path: &str, entry: Entry) -> Option<FileKind> {
+    fn read_kind(&self, path: &str, entry: DiskEntry) -> Option<FileKind> {
         match entry {
-            Entry::File { size, executable, .. } => {
+            DiskEntry::File { size, executable, .. } => {
                 Some(FileKind::File { content: self.directory.content(Side::User, path, size).ok()?, size, executable })
             }
-            Entry::Directory => self.directory.names(path, 1).ok()?.is_empty().then_some(FileKind::EmptyDirectory),
-            Entry::Link { target } => Some(FileKind::Link(target)),
-            Entry::Other => None,
+            DiskEntry::Directory => self.directory.names(path, 1).ok()?.is_empty().then_some(FileKind::EmptyDirectory),
+            DiskEntry::Link { target } => Some(FileKind::Link(target)),
+            DiskEntry::Other => None,
         }
     }
 

@@ -7,9 +7,9 @@ use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content, i
 use proto::model::blob::FileKind;
 use proto::{Manifest, ManifestFile};
 
-use crate::{Directory, Merger};
+use crate::{MergedDirectory, Merger};
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     /// Moves the chosen files in, so that none replaces an edit. Returns the others, which may replace what is in their way.
     pub fn apply_named(&mut self, made: &Manifest, times: Option<&OutputTimes>) -> Vec<String> {
         self.plan_times(made, times);

@@ -8,7 +8,7 @@ use proto::directory::units::is_next_file;
 use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content};
 use proto::model::blob::FileKind;
 
-use crate::{Directory, Merger, Side};
+use crate::{MergedDirectory, Merger, Side};
 
 #[derive(Default)]
 pub(crate) struct Overlaps {
@@ -36,7 +36,7 @@ fn directory_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     /// Call it before any file is moved.
     pub(crate) fn find_rivals(&mut self, made: &Manifest) {
         let written = made.files.iter().filter_map(|file| self.rival_at(&file.path, Some(&file.kind)));

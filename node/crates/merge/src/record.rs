@@ -9,7 +9,7 @@ use proto::directory::{EntryWriter, LocalEntry, has_same_content};
 use proto::model::blob::FileKind;
 use serde::{Deserialize, Serialize};
 
-use crate::{Directory, Merger};
+use crate::{MergedDirectory, Merger};
 
 /// Maximum number of files that one fetch marks, or searches for marks. A mark may take a block of the disk.
 pub const MARKS_MAX: usize = 10_000;
@@ -124,7 +124,7 @@ impl FetchRecord {
     }
 }
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     /// Takes the user's record, and learns what other people have fetched to the places of `made`.
     pub fn begin(&mut self, record: FetchRecord, made: &Manifest) {
         self.record = record;

@@ -8,7 +8,7 @@ use proto::checkpoint::moves::ancestors;
 use proto::directory::times::{FetchClock, folders};
 use proto::model::blob::FileKind;
 
-use crate::{Change, Directory, Merger};
+use crate::{Change, MergedDirectory, Merger};
 
 /// The times that the outputs of a job get in a directory in which the user works, in nanoseconds.
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(crate) struct FetchTimes {
     changed: BTreeMap<String, i64>,
 }
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     /// Call it before the directory is changed. `listed` has the times that the outputs had in their job.
     pub(crate) fn plan_times(&mut self, made: &Manifest, listed: Option<&OutputTimes>) {
         let now = self.directory.now_ns();

@@ -9,7 +9,7 @@ use proto::directory::{EntryWriter, FETCHED_MARK, LocalEntry, is_in_repository};
 use proto::model::blob::FileKind;
 use proto::version::is_within;
 
-use crate::{Directory, Merger};
+use crate::{MergedDirectory, Merger};
 
 /// The paths whose files do not get their own names, with their other names. `None`: they are not fetched.
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl Detours {
     }
 }
 
-impl<D: Directory> Merger<D> {
+impl<D: MergedDirectory> Merger<D> {
     fn add_detour(&mut self, detours: &mut Detours, path: &str) {
         let other = self.other_name(path);
         self.note_conflict(path, &format!("has the files of another run and stays; the job's version is {other}"));

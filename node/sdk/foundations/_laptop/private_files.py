@@ -12,7 +12,7 @@ from .listing import Entry
 
 
 def facts(root: str, entries: dict[str, Entry], changed: list[str]) -> dict[str, Any]:
-    """The fields of a ``Listing`` other than its entries. `changed` are the files in the uncommitted changes."""
+    """The fields of a ``LaptopListing`` other than its entries. `changed` are the files in the uncommitted changes."""
     project, repository = os.path.dirname(_project_file.find(root) or ""), _project_file.top_of_repository(root)
     top = pathlib.Path(repository or project or root)
     start = _path_below(str(top), root)

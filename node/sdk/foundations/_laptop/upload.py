@@ -68,7 +68,7 @@ def send_bundle(
 ) -> tuple[dict[str, Any], int]:
     """Makes the node have the bundle, and sets the content ids. Returns its ``BundleResponse`` and the bytes sent.
 
-    `facts` are the other fields of the ``Listing``.
+    `facts` are the other fields of the ``LaptopListing``.
     """
     with contextlib.closing(Memory(transport.login.cluster)) as memory:
         files = [(_digest(entry, memory), entry) for entry in entries.values() if entry.kind == "file"]

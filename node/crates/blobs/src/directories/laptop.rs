@@ -1,5 +1,5 @@
 //! Applies the rules of a bundle to the directory of a laptop, which the node cannot see. The laptop lists one level at
-//! a time and [`choose`]s, so it never lists a folder that is left out. At the end, it sends a [`Listing`].
+//! a time and [`choose`]s, so it never lists a folder that is left out. At the end, it sends a [`LaptopListing`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,7 +27,7 @@ const SIZE_MAX: u64 = 1 << 42;
 /// One level of a directory.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Level {
+pub struct ListedLevel {
     /// The directory as the laptop writes it, for messages.
     root: String,
     /// The text of each `.fnodeignore` so far, by its folder. The top is `""`.
@@ -66,9 +66,9 @@ enum LevelKind {
     Device,
 }
 
-/// What a bundle has of a [`Level`].
+/// What a bundle has of a [`ListedLevel`].
 #[derive(Default, Serialize)]
-pub struct Choice {
+pub struct ChosenEntries {
     /// The folders of the level itself that stay. Only their entries show that one is a virtual environment.
     kept: Vec<String>,
     /// The folders of the next level.
@@ -82,7 +82,7 @@ pub struct Choice {
 /// All that a laptop sends of a directory.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Listing {
+pub struct LaptopListing {
     root: String,
     /// With all folders, in any order.
     entries: Vec<ListedEntry>,
@@ -125,14 +125,14 @@ struct GitFacts {
 
 /// # Errors
 /// A `.fnodeignore` is invalid, an entry is not supported, or there are too many.
-pub fn choose(level: &Level) -> Result<Choice, PackError> {
+pub fn choose(level: &ListedLevel) -> Result<ChosenEntries, PackError> {
     let root = Path::new(&level.root);
     let mut patterns = BTreeMap::new();
     for (folder, text) in &level.ignore_files {
         patterns.insert(folder.as_str(), ignore_files::parse(&root.join(os_path(folder)), text, |_| false)?);
     }
     let rules = LevelRules { root, patterns, has_repositories: level.has_repositories };
-    let mut choice = Choice::default();
+    let mut choice = ChosenEntries::default();
     for (folder, entries) in &level.folders {
         rules.add_folder(folder, entries, &mut choice)?;
     }
@@ -151,7 +151,7 @@ struct LevelRules<'a> {
 }
 
 impl LevelRules<'_> {
-    fn add_folder(&self, folder: &str, entries: &[LevelEntry], choice: &mut Choice) -> Result<(), PackError> {
+    fn add_folder(&self, folder: &str, entries: &[LevelEntry], choice: &mut ChosenEntries) -> Result<(), PackError> {
         let has_file =
             |name: &str| entries.iter().any(|it| it.name == name && !matches!(it.kind, LevelKind::Directory));
         if !folder.is_empty() && (has_file(VENV_MARK) || has_file(FETCHED_MARK)) && !self.includes(folder, true) {
@@ -170,7 +170,7 @@ impl LevelRules<'_> {
         Ok(())
     }
 
-    fn add_entry(&self, path: String, kind: &LevelKind, choice: &mut Choice) -> Result<(), PackError> {
+    fn add_entry(&self, path: String, kind: &LevelKind, choice: &mut ChosenEntries) -> Result<(), PackError> {
         let is_of_git = self.has_repositories && is_in_repository(&path);
         let special = |kind| Err(PackError::Special { path: self.root.join(os_path(&path)), kind });
         match kind {
@@ -213,7 +213,7 @@ impl LevelRules<'_> {
     }
 }
 
-impl Listing {
+impl LaptopListing {
     /// `None` if a content id is invalid.
     #[must_use]
     pub fn manifest(&self) -> Option<Manifest> {

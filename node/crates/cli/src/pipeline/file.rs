@@ -355,7 +355,7 @@ steps:
         let job = &request.definition.steps[0].job;
         assert_eq!(job.command, ["run", "two 'words'", "--rate=0.5", "${HOME}", "${i}"]);
         assert_eq!((job.gpus, job.memory_bytes, job.retries, job.priority), (1, 2 << 30, 2, -5));
-        assert_eq!(job.env.values().collect::<Vec<_>>(), ["1", "3"]);
+        assert_eq!([&job.env["A"], &job.env["B"]], ["1", "3"]);
         assert_eq!(job.inputs[0].reference, "images@v2");
         let params: serde_json::Value = serde_json::from_str(&job.params).unwrap();
         assert_eq!(params, serde_json::json!({"rate": 0.5, "layers": [1, 2]}));

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use merge::{Change, Directory, Entry, FetchedFile, Side};
+use merge::{Change, DiskEntry, FetchedFile, MergedDirectory, Side};
 use proto::ContentId;
 use proto::checkpoint::moves::ancestors;
 use proto::model::blob::{os_path, path_text};
@@ -95,8 +95,8 @@ impl Disk {
     }
 }
 
-impl Directory for Disk {
-    fn entry(&self, side: Side, path: &str) -> Option<Entry> {
+impl MergedDirectory for Disk {
+    fn entry(&self, side: Side, path: &str) -> Option<DiskEntry> {
         entry_at(&self.place(side, path).ok()?)
     }
 
@@ -193,15 +193,15 @@ impl Directory for Disk {
     }
 }
 
-fn entry_at(place: &Path) -> Option<Entry> {
+fn entry_at(place: &Path) -> Option<DiskEntry> {
     let meta = place.symlink_metadata().ok()?;
     Some(if meta.is_file() {
         let changed_unix_ms = (meta.ctime() * 1_000 + meta.ctime_nsec() / 1_000_000).cast_unsigned();
-        Entry::File { size: meta.len(), executable: meta.mode() & 0o100 != 0, changed_unix_ms }
+        DiskEntry::File { size: meta.len(), executable: meta.mode() & 0o100 != 0, changed_unix_ms }
     } else if meta.is_dir() {
-        Entry::Directory
+        DiskEntry::Directory
     } else {
-        place.read_link().map_or(Entry::Other, |target| Entry::Link { target: path_text(&target) })
+        place.read_link().map_or(DiskEntry::Other, |target| DiskEntry::Link { target: path_text(&target) })
     })
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use api::blob::{OutputFile, OutputKind, Outputs};
 use api::job::JobDetails;
 pub use merge::declared_paths;
-use merge::{Directory as _, Entry, Merger, Side, kind_of, manifest_of};
+use merge::{DiskEntry, MergedDirectory as _, Merger, Side, kind_of, manifest_of};
 use proto::checkpoint::moves::ancestors;
 use proto::directory::{MODES_FILE, is_in_repository};
 use proto::model::blob::{FileKind, os_path};
@@ -17,7 +17,7 @@ use proto::{Manifest, ManifestFile};
 
 use super::disk::Disk;
 use super::place::Aside;
-use super::record::Turn;
+use super::record::FetchTurn;
 use super::times;
 use crate::error::ClientError;
 use crate::report::{self, clean};
@@ -109,7 +109,7 @@ impl Merge {
         made.check().map_err(|error| ClientError::Wrong(format!("the outputs of the job are invalid: {error}")))?;
         aside.make_durable(&self.root)?;
         let modes = fs::read(aside.files().join(MODES_FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        let (turn, record) = Turn::begin(&self.root);
+        let (turn, record) = FetchTurn::begin(&self.root);
         self.merger.directory.open(&aside);
         self.merger.begin(record, &made);
         self.merger.apply(
@@ -134,7 +134,7 @@ impl Merge {
         self.merger.directory.open(aside);
         let files = BTreeSet::from_iter(paths).into_iter().filter_map(|path| self.downloaded(path)).collect();
         let made = Manifest { files, removed: Vec::new() };
-        let (turn, record) = Turn::begin(&self.root);
+        let (turn, record) = FetchTurn::begin(&self.root);
         self.merger.begin(record, &made);
         let times = times::of_copy(&aside.files(), &made, self.merger.submitted_ns());
         let left = BTreeSet::from_iter(self.merger.apply_named(&made, Some(&times)));
@@ -159,11 +159,11 @@ impl Merge {
     fn downloaded(&self, path: &str) -> Option<ManifestFile> {
         let disk = &self.merger.directory;
         let kind = match disk.entry(Side::Job, path)? {
-            Entry::File { size, executable, .. } => {
+            DiskEntry::File { size, executable, .. } => {
                 FileKind::File { content: disk.content(Side::Job, path, size).ok()?, size, executable }
             }
-            Entry::Link { target } => FileKind::Link(target),
-            Entry::Directory | Entry::Other => return None,
+            DiskEntry::Link { target } => FileKind::Link(target),
+            DiskEntry::Directory | DiskEntry::Other => return None,
         };
         Some(ManifestFile { path: path.to_owned(), kind })
     }

@@ -20,9 +20,9 @@ use crate::report;
 const ENDING: &str = "fetched-1";
 
 /// While it exists, the user's other fetches into the directory wait. A home that cannot be written has no file.
-pub(super) struct Turn(Option<File>);
+pub(super) struct FetchTurn(Option<File>);
 
-impl Turn {
+impl FetchTurn {
     /// Waits for other fetches into `root`.
     pub(super) fn begin(root: &Path) -> (Self, FetchRecord) {
         let path = cache_file(root).with_extension(ENDING);

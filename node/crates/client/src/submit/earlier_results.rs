@@ -7,7 +7,7 @@ use api::error::ErrorCode;
 use api::job::JobDetails;
 use api::job::origin::{WritersRequest, WritersResponse};
 use api::submit::SubmitRequest;
-use local::saves::{self, FetchedResults, Program};
+use local::saves::{self, FetchedResults, JobProgram};
 use proto::Manifest;
 
 use super::prepare::WorkKind;
@@ -81,7 +81,7 @@ async fn add_programs(client: &mut Client, fetched: &mut FetchedResults) -> Resu
         match client.get::<JobDetails>(&format!("/jobs/{}", segment(origin))).await {
             Ok(job) => {
                 let chdir = job.options.iter().find_map(|word| word.strip_prefix("--chdir="));
-                fetched.programs.insert(origin.clone(), Program::of(&job.line.command, chdir));
+                fetched.programs.insert(origin.clone(), JobProgram::of(&job.line.command, chdir));
             }
             Err(error) if UNKNOWN_JOB.into_iter().any(|code| error.has_code(code)) => {}
             Err(error) => return Err(error),

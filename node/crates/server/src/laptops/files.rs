@@ -6,7 +6,7 @@ use api::error::ErrorBody;
 use axum::Json;
 use axum::body::Body;
 use blobs::PackError;
-use blobs::laptop::{Choice, Level, Listing};
+use blobs::laptop::{ChosenEntries, LaptopListing, ListedLevel};
 use daemon::NodeHandle;
 use proto::directory::STANDARD_INPUT_FILE;
 use proto::directory::private::PRIVATE_FILE;
@@ -24,13 +24,13 @@ use crate::transfer::receive;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BundleRequest {
-    listing: Listing,
+    listing: LaptopListing,
     /// The files of a run come back, so it needs a directory even if that is empty.
     #[serde(default)]
     may_be_empty: bool,
 }
 
-pub(super) async fn level(ValidJson(level): ValidJson<Level>) -> ApiResult<Choice> {
+pub(super) async fn level(ValidJson(level): ValidJson<ListedLevel>) -> ApiResult<ChosenEntries> {
     blocking(move || blobs::laptop::choose(&level).map(Json).map_err(refusal)).await
 }
 

@@ -13,7 +13,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::handlers::blobs::bundle_files;
 
 #[derive(Deserialize)]
-pub(super) struct Request {
+pub(super) struct JobMergeRequest {
     /// The answer of `GET /jobs/{id}`.
     job: JobDetails,
     /// The outputs of the jobs that it continues, the newest first.
@@ -24,9 +24,9 @@ pub(super) struct Request {
 pub(super) async fn plan(
     node: NodeHandle,
     Path(id): Path<String>,
-    ValidJson(request): ValidJson<Request>,
+    ValidJson(request): ValidJson<JobMergeRequest>,
 ) -> ApiResult<MergeResponse> {
-    let Request { job, resumed, merge } = request;
+    let JobMergeRequest { job, resumed, merge } = request;
     let given = match job.bundle {
         Some(_) => merge::manifest_of(&bundle_files(node, Path(id)).await?.0),
         None => proto::Manifest::default(),

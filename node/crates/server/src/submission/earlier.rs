@@ -8,7 +8,7 @@ use api::job::JobStatus;
 use api::job::origin::WritersRequest;
 use api::submit::{Choices, SubmitRequest};
 use daemon::{NodeError, NodeHandle};
-use local::saves::{self, FetchedResults, Program};
+use local::saves::{self, FetchedResults, JobProgram};
 use proto::model::job::{Dependency, Trigger};
 use proto::pipeline::{INPUT_JOBS_MAX, StepInput};
 use proto::sweep::Definition;
@@ -187,7 +187,7 @@ async fn add_programs(node: &NodeHandle, fetched: &mut FetchedResults) {
         if let Ok(id) = job_id(node, origin).await
             && let Some((spec, _)) = outcome(node, id).await
         {
-            fetched.programs.insert(origin.clone(), Program::of(&spec.command, spec.options.chdir.as_deref()));
+            fetched.programs.insert(origin.clone(), JobProgram::of(&spec.command, spec.options.chdir.as_deref()));
         }
     }
 }

@@ -16,10 +16,10 @@ use proto::private::shell_python::{PythonKind, ShellPython};
 use proto::{ContentId, GroupId, GroupSpec, JobRole};
 
 use super::installed::home_of;
+use super::interpreter;
 use super::{passing, recent};
 use crate::jobs::accounts::with_rights_of;
 use crate::jobs::attempt::layout::{start_dir, work_dir};
-use crate::jobs::results::interpreter;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 

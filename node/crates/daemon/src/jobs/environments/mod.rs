@@ -8,6 +8,7 @@ mod fetch;
 pub(super) mod first;
 pub(super) mod gpu_fit;
 pub(crate) mod installed;
+pub(crate) mod interpreter;
 pub(crate) mod node_variables;
 pub(super) mod passing;
 pub(super) mod recent;

@@ -4,7 +4,6 @@
 pub(crate) mod early;
 pub(crate) mod edge;
 pub(crate) mod from_checkpoints;
-pub(super) mod interpreter;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub mod reported;

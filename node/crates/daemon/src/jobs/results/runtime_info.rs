@@ -12,9 +12,8 @@ use proto::model::track::Summary;
 use proto::{AttemptId, ContentId, GroupId};
 use serde_json::value::RawValue;
 
-use super::interpreter;
 use crate::jobs::attempt::layout::attempt_dir;
-use crate::jobs::environments::active;
+use crate::jobs::environments::{active, interpreter};
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 use exec::environment::installation::Installation;

@@ -74,6 +74,7 @@ mod tests {
             "/models/{reference}/copies",
             "/models/{reference}/uses",
             "/origins",
+            "/jobs/{id}/merges",
         ];
         assert_eq!(paths, expected);
     }

@@ -22,7 +22,7 @@ pub(crate) fn named(run: &LocalAttempt) -> Option<&str> {
 
 /// The version of `program`. `provided` is that of the Python that the node has put first on the job's `PATH`, if any.
 /// Blocks.
-pub(super) fn version(jobs: &Jobs, run: &LocalAttempt, program: &str, provided: &str) -> Option<String> {
+pub(crate) fn version(jobs: &Jobs, run: &LocalAttempt, program: &str, provided: &str) -> Option<String> {
     let own_path = run.spec.env.get("PATH");
     let is_usual = |version: &str| ["", "3", minor_version(provided)].contains(&version);
     if !provided.is_empty() && own_path.is_none() && program.strip_prefix("python").is_some_and(is_usual) {
@@ -40,7 +40,7 @@ pub(super) fn version(jobs: &Jobs, run: &LocalAttempt, program: &str, provided: 
 }
 
 /// With three numbers, if they can be found. Blocks.
-pub(super) fn version_in(jobs: &Jobs, installation: &Installation) -> String {
+pub(crate) fn version_in(jobs: &Jobs, installation: &Installation) -> String {
     let node_dirs =
         Vec::from_iter(std::env::split_paths(&jobs.programs.variables["PATH"]).filter(|dir| dir.is_absolute()));
     let full = version_of(&installation.interpreter, &node_dirs, &jobs.context.home.dir().join(PYTHON_CACHE_FILE));
