@@ -9,7 +9,10 @@ import sys
 
 import pytest
 
-from node.tests.environments.projects import ProjectCase
+from node.tests.environments.projects import BACKEND, OWN_BACKEND, ProjectCase
+
+# isort: split
+from testing.lab import until
 
 SHOW = "import tinya; print('got', tinya.V)"
 
@@ -83,6 +86,29 @@ class Environments(ActiveCase):
             cause = r"no index has mine from .*\.whl, your edit \S+ of tinya/__init__.py, loose.py"
             self.assert_not_started(self.python(SHOW, *options), cause)
 
+    def test_a_package_that_setup_py_has_linked_is_built_from_the_project(self):
+        self.start_lab()
+        backend = BACKEND.format(name="lab", value="7", needs="")
+        self.write({"lib/pyproject.toml": OWN_BACKEND, "lib/backend.py": backend, "lib/src/lab.py": "V = 7"})
+        site = self.make(self.private)
+        (site / "lab.egg-link").write_text(f"{self.project}/lib/src\n../")
+        (site / "easy-install.pth").write_text(f"{self.project}/lib/src\n")
+        self.activate(self.private)
+        self.assertIn(self.by_hand("import lab; print('got', lab.V)"), self.value("lab"))
+
+    def test_a_job_that_waits_for_the_node_with_its_environment_names_the_cause(self):
+        self.start_lab()
+        self.start("b")
+        place = self.lab.disk("b") / "venv"
+        (self.make(place) / "loose.py").write_text("")
+        busy = self.lab.json("a", "submit", "--no-bundle", "--node=b", "--cpus=2", "--", "sleep", "1000")["id"]
+        until(lambda: self.lab.json("a", "job", "show", busy)["state"] == "running")
+        self.activate(place)
+        job = self.lab.json("a", "submit", "--no-bundle", "--", "python", "-c", "import loose")["id"]
+        until(lambda: "no index has loose.py" in self.fnode("job", "explain", job))
+        self.fnode("stop", busy)
+        self.lab.run("a", "job", "wait", job)
+
     def test_a_job_without_python_needs_no_environment_and_a_hidden_python_fails(self):
         self.start_lab(PIP_NO_INDEX="1")
         self.make(self.private, "tinya==1.0")
@@ -155,6 +181,14 @@ class Lists(ActiveCase):
         output = self.python(SHOW, "--chdir", "app/scripts")
         self.assertIn("got 1.0", output)
         self.assertNotIn("warning", output)
+
+    def test_a_package_without_dependencies_is_no_list(self):
+        self.start_lab()
+        self.make(self.shared, "tinya==1.0")
+        self.activate(self.shared)
+        self.write({"setup.py": "from setuptools import setup\nsetup(name='lab', install_requires = [])\n"})
+        self.assertIn(self.by_hand(SHOW), self.python(SHOW, "--name", "first"))
+        self.assertIn(self.by_hand(SHOW), self.fnode("job", "rerun", "first", "--fresh", ".", "--follow"))
 
     def test_a_project_of_another_tool_needs_its_active_environment(self):
         self.start_lab()

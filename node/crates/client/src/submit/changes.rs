@@ -94,7 +94,7 @@ async fn ignored_its_packages(client: &mut Client, job: &SubmitRequest, dir: &Pa
         return None;
     }
     let files = stored::manifest(client, &job.bundle).await?;
-    let found = super::environment(&files, dir, job).ok()?.0?;
+    let found = super::shell_python::environment(&files, dir, job).ok()?.0?;
     let text = stored::text(client, &files, &found.path).await?.into_bytes();
     Some(
         PackageFiles::of(&files)

@@ -29,6 +29,7 @@ const OF_TOOLS: [&str; 9] = [
 ];
 /// Python acts on files with these endings.
 const ENDINGS: [&str; 6] = [".py", ".pyc", ".so", ".pth", ".egg", ".egg-link"];
+const LINKED_PATHS: &str = "easy-install.pth";
 const SITE: &str = "site-packages/";
 
 #[derive(Default)]
@@ -67,6 +68,7 @@ pub(super) fn of(installation: &Installation, dir: Option<&Path>) -> String {
         list.obstacles.extend(edited.map(|(path, hash)| format!("your edit {hash:.8} of {path}")));
     }
     for site in &installation.sites {
+        list.add_links(site, &roots);
         let loose = site.names.iter().filter(|name| !list.owned.contains(*name) && is_imported(site, name));
         list.obstacles.extend(loose.cloned());
     }
@@ -105,6 +107,29 @@ impl PackageList {
         channels.sort_by_key(|(_, count)| *count);
         let channels = String::from_iter(channels.iter().map(|(channel, _)| format!("  - {channel}\n")));
         format!("{CONDA_MARK}\n{channels}  - nodefaults\ndependencies:\n{}", String::from_iter(packages))
+    }
+
+    /// `setup.py develop`, which older versions of pip run for `-e`, leaves the metadata beside the sources. An `.egg-link`
+    /// names that directory and the way from there to the project, and `easy-install.pth` names the directory again.
+    fn add_links(&mut self, site: &Site, roots: &[PathBuf]) {
+        let mut linked = BTreeSet::new();
+        for name in &site.names {
+            let Some(package) = name.strip_suffix(".egg-link") else { continue };
+            let text = fs::read_to_string(site.path.join(name)).unwrap_or_default();
+            let mut lines = text.lines();
+            let sources = lines.next().unwrap_or_default();
+            let project = site.path.join(sources).join(lines.next().unwrap_or("."));
+            match editable(&project, roots) {
+                Some(line) => self.requirements.push(line),
+                None => self.obstacles.push(format!("{package} from {sources}")),
+            }
+            linked.insert(sources.to_owned());
+            self.owned.insert(name.clone());
+        }
+        let paths = fs::read_to_string(site.path.join(LINKED_PATHS)).unwrap_or_default();
+        if paths.lines().all(|line| linked.contains(line)) {
+            self.owned.insert(LINKED_PATHS.to_owned());
+        }
     }
 
     fn add_owned(&mut self, distribution: &Distribution, record: &str) {
@@ -156,13 +181,15 @@ fn requirement(name: &str, distribution: &Distribution, roots: &[PathBuf]) -> Re
     }
     let Some(path) = url.strip_prefix("file://") else { return Ok(format!("{name} @ {url}{}", subdirectory(&origin))) };
     let path = PathBuf::from(percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned());
-    let real = path.canonicalize().unwrap_or_else(|_| path.clone());
-    let inside = roots.iter().find_map(|root| real.strip_prefix(root).ok()?.to_str());
     // The sources of any other local package may have changed since its installation.
-    match inside.filter(|inside| origin["dir_info"]["editable"] == true && !inside.contains(' ')) {
-        Some(inside) => Ok(format!("-e ./{inside}")),
-        None => Err(path),
-    }
+    editable(&path, roots).filter(|_| origin["dir_info"]["editable"] == true).ok_or(path)
+}
+
+/// The line for a project that travels with the job.
+fn editable(project: &Path, roots: &[PathBuf]) -> Option<String> {
+    let real = project.canonicalize().ok()?;
+    let inside = roots.iter().find_map(|root| real.strip_prefix(root).ok()?.to_str())?;
+    (!inside.contains(' ')).then(|| format!("-e ./{inside}"))
 }
 
 fn subdirectory(origin: &Value) -> String {

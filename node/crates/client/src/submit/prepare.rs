@@ -91,7 +91,7 @@ impl Preparation {
 
         // 5. The node gets the files that it lacks. They show which Python environment the job needs.
         let sent = directory.send(client, files, job, self.is_quiet).await?;
-        let (environment, note) = super::environment(&sent.files, dir, job)?;
+        let (environment, note) = super::shell_python::environment(&sent.files, dir, job)?;
         messages.note(note.filter(|_| !self.is_quiet));
         job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
 

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use api::job::session::{SHELL_COMMAND, is_shell};
-use api::submit::{Packages, SubmitRequest};
+use api::submit::{EnvironmentInfo, EnvironmentRuleOption, Packages, SubmitRequest};
 use exec::environment::frozen::is_conda_list;
 use exec::environment::installation::{Installation, find_interpreter, version_in_name};
+use exec::environment::lists_nothing;
 use local::package_files::PackageFiles;
 use proto::Manifest;
 use proto::private::shell_python::{PythonKind, ShellPython};
@@ -60,6 +61,26 @@ pub(super) fn freeze(job: &mut SubmitRequest, dir: &Path) -> Result<String, Clie
         job.set_python(version);
     }
     Ok(list)
+}
+
+/// Like [`super::environment`]. A `setup.py` without dependencies is no list of packages, so an active environment counts
+/// instead. Without one, the project is still installed.
+pub(super) fn environment(
+    files: &Manifest,
+    dir: &Path,
+    job: &SubmitRequest,
+) -> Result<(Option<EnvironmentInfo>, Option<String>), ClientError> {
+    let (found, note) = super::environment(files, dir, job)?;
+    let is_open = job.packages() == Packages::Automatic
+        && job.rule() == EnvironmentRuleOption::Exact
+        && job.extras.is_empty()
+        && found
+            .as_ref()
+            .is_some_and(|it| lists_nothing(Path::new(&it.path), &|path| std::fs::read(dir.join(path)).ok()));
+    if is_open && describe(job, None).is_some_and(|python| python.kind != PythonKind::System) {
+        return Ok((None, None));
+    }
+    Ok((found, note))
 }
 
 /// Refuses a job whose packages only a tool can install that nodes do not run, unless its environment is active.

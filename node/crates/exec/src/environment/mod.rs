@@ -64,7 +64,7 @@ use super::protocol::Account;
 
 pub use self::error::EnvironmentError;
 pub use self::origin::{EnvironmentNeeds, Glibc, Origin, platform};
-pub use self::project::{Declared, ReadFile, check_extra, declared_in, is_conda_file, needs_project};
+pub use self::project::{Declared, ReadFile, check_extra, declared_in, is_conda_file, lists_nothing, needs_project};
 pub use self::secrets::BuildSecrets;
 pub use self::settings::{find_conda, find_conda_with};
 pub use self::store::Listed;

@@ -94,6 +94,19 @@ pub fn declared_in(file: &Path, read: ReadFile) -> Declared {
     if has_dependencies { Declared::Dependencies } else { Declared::Nothing }
 }
 
+/// Whether the file only makes its project a package, and names no other one.
+#[must_use]
+pub fn lists_nothing(file: &Path, read: ReadFile) -> bool {
+    let project = Project::read(file, read).ok().filter(|_| is_project_file(file));
+    let Some(project) = project.filter(|project| project.method == Method::Editable) else { return false };
+    let beside = ["setup.py", "setup.cfg"].map(|name| text_in(read, &file.with_file_name(name)).unwrap_or_default());
+    let setup = String::from_iter(beside.concat().split_whitespace()).replace("install_requires=[]", "");
+    project.dependencies().is_empty()
+        && !strings(&project.settings, "project.dynamic").contains(&"dependencies")
+        && at(&project.settings, "tool.flit.metadata").is_none()
+        && !setup.contains("install_requires")
+}
+
 /// Whether this file needs more than a list of packages from an index: the project's own tool, or its local packages.
 #[must_use]
 pub fn needs_project(file: &Path, read: ReadFile) -> bool {

@@ -187,7 +187,9 @@ pub(crate) async fn failure(jobs: &Arc<Jobs>, run: &LocalAttempt, python: &Shell
     });
     let has_version = takes_any && jobs.machine.capacity().pythons.contains(&python.version);
     if able.count() >= run.spec.round().len().max(1) && !has_version {
-        return StartFailure::DataMissing(format!("Python like that of the shell, {}", python.interpreter));
+        // The remedy follows the cause. It is not needed while another node will run the job.
+        let cause = api::ending::installer_error(why.split("; ").next().unwrap_or_default());
+        return StartFailure::DataMissing(format!("Python like that of the shell: {cause:.300}"));
     }
     StartFailure::Environment(why)
 }
