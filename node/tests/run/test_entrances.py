@@ -195,7 +195,7 @@ class Entrances(desk_case.DeskCase):
                     self.lab.call("desk", *words)
 
     def test_every_entrance_refuses_a_dataset_over_an_edited_file(self):
-        experiment = next(it for seed in range(1000, 1100) if (it := Experiment(self, seed)).dataset)
+        experiment = next(it for seed in range(1001, 1400, 4) if (it := Experiment(self, seed)).dataset)
         self.write({"data/rows.csv": "noon"})
         for entrance in filter(lambda entrance: entrance.has_dataset, ENTRANCES):
             user = Submitter(self, experiment, entrance)

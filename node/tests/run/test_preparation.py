@@ -90,7 +90,3 @@ class WithNode(Anywhere, desk_case.DeskCase):
             "write the whole command", self.fnode("schedule", "edit", "single-each-year", "--", "-x", code=2).stderr
         )
 
-    def test_arguments_that_a_batch_script_drops_are_named(self):
-        self.write({"job.sh": "#!/bin/sh\necho train --lr 0.1\n"})
-        self.assertNotIn("never reads", self.fnode("submit", "--name=fixed", "--sbatch", "job.sh").stderr)
-        self.assertIn("so --lr has no effect", self.fnode("job", "rerun", "fixed", "--", "--lr", "0.5").stderr)

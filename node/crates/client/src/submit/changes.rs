@@ -71,8 +71,8 @@ pub async fn change(
             crate::submit::image::make_ready(client, image, &job.project, is_quiet).await?;
         }
         let mut shell = ShellInfo { adds_nothing: true, ..variables::store(client, job, None).await? };
-        // A sweep and a checkpoint continue with the versions with which they began.
-        shell.replaces.extend((work == WorkKind::Job).then(|| PRESENT_PYTHON.to_owned()));
+        // A sweep, a checkpoint and a pipeline, which has no command, continue with the versions with which they began.
+        shell.replaces.extend((work == WorkKind::Job && !job.command.is_empty()).then(|| PRESENT_PYTHON.to_owned()));
         job.add_shell(shell.clone());
         return Ok(given.with_shell(&shell));
     }

@@ -155,12 +155,14 @@ fn variables_of(
 /// interpreter of a virtual environment finds its packages by the path with which it was called.
 fn write_pythons(run: &LocalAttempt, version: &str, line: &str) -> Result<String, StartFailure> {
     let bin = attempt_dir(&run.context.home, run.attempt).join("bin");
+    // Dash drops variables whose names it cannot use, such as the functions of bash. With `-p`, bash reads no file.
+    let shell = if Path::new("/bin/bash").is_file() { "/bin/bash -p" } else { "/bin/sh" };
     let write = || {
         std::fs::create_dir_all(&bin)?;
         for name in ["python".to_owned(), "python3".to_owned(), format!("python{version}")] {
             let mut open = std::fs::OpenOptions::new();
             let mut file = open.write(true).create(true).truncate(true).mode(0o755).open(bin.join(name))?;
-            file.write_all(format!("#!/bin/sh\n{line}\n").as_bytes())?;
+            file.write_all(format!("#!{shell}\n{line}\n").as_bytes())?;
         }
         Ok(())
     };
