@@ -116,6 +116,13 @@ class Needs(desk_case.DeskCase):
         self.assertIn(jobs["train"], self.fnode("--json", "model", "show", "net").stdout)
         self.assertNotIn("CHOICES", self.fnode("--json", "show", jobs["wait"]).stdout)
 
+    def test_the_fetches_of_the_steps_leave_a_file_that_one_removes_and_the_next_writes(self):
+        self.write({"model": "old\n"})
+        self.pipeline({"clean": step("rm model"), "fit": step("echo new > model", "clean")})
+        for name in "clean", "fit":
+            self.fnode("job", "get", f"p.{name}", "--to", ".")
+        self.assertEqual({path.name: path.read_text() for path in self.project.glob("model*")}, {"model": "new\n"})
+
     def test_a_declared_path_that_stays_old_is_a_failure_of_the_fetch(self):
         steps = {"good": step("touch good", writes="good"), "bad": step("false", writes="bad")}
         self.pipeline(steps, code=1)

@@ -143,6 +143,13 @@ class Checkpoints(desk_case.DeskCase):
         done = self.fnode("job", "rerun", "dated", "--resume", "--follow", "--", "ls", "-t", "a", "b", "c")
         self.assertEqual(done.stdout.split()[-3:], ["c", "a", "b"])
 
+    def test_a_resume_that_appends_to_its_log_at_once_gets_no_message(self):
+        rows = "test -e ck/history.csv || echo epoch,loss > ck/history.csv; n=$(wc -l < ck/history.csv)"
+        self.sh(f"{rows}; seq -f %g,0.5 $n $((n + 1)) >> ck/history.csv", "--checkpoint=ck", "--name=rows")
+        for options in [], ["--fresh", "."]:
+            self.fnode("job", "rerun", "rows", "--resume", *options, "--wait")
+            self.assertNotRegex(self.fnode("logs", "rows").stdout, "began again|submitted with its rows")
+
     def test_job_get_refuses_a_submitted_file_also_while_the_job_runs(self):
         (self.project / "out/large").write_bytes(bytes(17 << 20))
         os.utime(self.project / "out/large", (2e9, 2e9))

@@ -44,6 +44,8 @@ pub struct Merger<D> {
     declared: Vec<String>,
     submitted_unix_ms: u64,
     order: JobOrder,
+    /// Whether the job has waited for others, as a step does. They may have removed a submitted file before it began.
+    follows_jobs: bool,
     /// Whether the user has asked for this job's files. At the end of a run, what a later job has written gets no second
     /// version.
     pub is_requested: bool,
@@ -110,6 +112,7 @@ impl<D: MergedDirectory> Merger<D> {
             declared: if job.line.state == JobStatus::Completed { declared_paths(job) } else { Vec::new() },
             submitted_unix_ms,
             order: (submitted_unix_ms, job.line.submitted_unix_ms),
+            follows_jobs: !job.after.is_empty(),
             is_requested: true,
             record: FetchRecord::default(),
             overlaps: Overlaps::default(),

@@ -72,6 +72,7 @@ impl<D: MergedDirectory> Merger<D> {
             return Ok(if keeps_both { FetchAction::PutBeside } else { local.action(None, made) });
         };
         let are_rivals = match local {
+            LocalEntry::Absent if self.follows_jobs => return Ok(FetchAction::Replace),
             LocalEntry::Absent => !self.overlaps.rivals.is_empty(),
             LocalEntry::Present { .. } => {
                 self.record.get(path).is_some_and(|it| self.overlaps.rivals.contains(&it.job))

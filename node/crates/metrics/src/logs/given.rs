@@ -37,6 +37,9 @@ pub(super) struct GivenPart {
     pub(super) len: u64,
     /// The last step that was found in it so far.
     last_step: Option<i64>,
+    /// Whether a checkpoint has brought it. The job then has its values already.
+    #[serde(skip)]
+    pub(super) is_restored: bool,
 }
 
 #[derive(Debug, Default)]
@@ -192,14 +195,14 @@ impl GivenFiles {
         sources.truncate(PARSED_MAX);
         for &(content, len) in &sources {
             if hash(file, len)? == content {
-                return Ok(Some(GivenPart { len, last_step: None }));
+                return Ok(Some(GivenPart { len, last_step: None, is_restored: false }));
             }
         }
         let tables = self.loaded.get(&log.shown).into_iter().chain(&sources);
         for &(content, size) in tables.filter(|(_, size)| is_table && *size <= PARSED_BYTES_MAX) {
             let Some(old) = (places.read_given)(content, size) else { continue };
             if let Some(len) = table::end_of_rows(&old, file, log, reason)? {
-                return Ok(Some(GivenPart { len, last_step: None }));
+                return Ok(Some(GivenPart { len, last_step: None, is_restored: false }));
             }
         }
         Ok(None)
@@ -229,7 +232,11 @@ impl GivenFiles {
     pub(super) fn part_of(&self, log: &LogFile, file: &File, reason: ImportReason) -> io::Result<Option<GivenPart>> {
         let Some(&Some((content, len))) = self.starts.get(&log.shown) else { return Ok(None) };
         let is_written_again = log.version.len == len && reason == ImportReason::Success;
-        Ok((hash(file, len)? == content && !is_written_again).then_some(GivenPart { len, last_step: None }))
+        Ok((hash(file, len)? == content && !is_written_again).then_some(GivenPart {
+            len,
+            last_step: None,
+            is_restored: false,
+        }))
     }
 }
 
@@ -241,7 +248,8 @@ impl GivenPart {
 
     /// A message if the job's first row continues the steps. A longer repetition of the same training looks like that.
     pub(super) fn doubt(&self, log: &LogFile, first_step: Option<f64>) -> Option<String> {
-        let last = self.last_step.filter(|&last| first_step.is_some_and(|first| first as i64 > last))?;
+        let last =
+            self.last_step.filter(|&last| !self.is_restored && first_step.is_some_and(|first| first as i64 > last))?;
         let file = &log.shown;
         Some(format!(
             "{file} was submitted with its rows up to step {last}, so only later ones are metrics of this job; \

@@ -375,6 +375,9 @@ impl LogImporter {
                 Err(_) => return Ok(true),
             },
         };
+        if let Some(given) = &mut position.given {
+            given.is_restored = (places.is_restored)(&log.shown);
+        }
         let mut has_more = true;
         while has_more && !position.is_ignored && !self.is_full {
             let mut next = position.clone();

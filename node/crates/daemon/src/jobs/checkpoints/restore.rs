@@ -28,6 +28,7 @@ use crate::error::system;
 use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, track_path, work_dir};
 use crate::jobs::attempt::trials;
+use crate::jobs::tracks::imports;
 use crate::spawn;
 use crate::spawn::lock;
 
@@ -254,6 +255,7 @@ fn continue_history(
         let mut track = BufWriter::new(job_files::append_to(&track_path(&run.context.home, run.attempt), LOG_MODE)?);
         metrics::continue_track(earlier, checkpoint.saved_unix_ms, &mut track)?;
         track.flush()?;
+        imports::note_restored(run, &without_history(manifest), &earlier::restored(run).outputs);
     }
     // The trials of a sweep pause and continue all the time.
     if run.spec.capture && trials::params_line(run).is_none() {

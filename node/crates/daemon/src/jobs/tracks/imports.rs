@@ -10,9 +10,10 @@ use std::time::Duration;
 use blobs::{BlobError, PackError};
 use exec::protocol::LOG_MODE;
 use metrics::{ImportReason, LogImporter, LogPlaces};
+use proto::checkpoint::files::prefixed;
 use proto::model::job::Ending;
 use proto::workspace::WorkspaceOrigin;
-use proto::{AttemptId, JobRole};
+use proto::{AttemptId, JobRole, Manifest};
 use rules::effects::core_io::Run;
 
 use crate::bundle::submitted_files;
@@ -35,6 +36,8 @@ const FILE_CLOCK_LAG_MS: u64 = 10;
 const WATCHED_BUNDLE_MAX: u32 = 20_000;
 /// The name of the checkpoint directory in paths for users, unless it is in the job's directory.
 const CHECKPOINT_TITLE: &str = "$FNODE_CHECKPOINT_DIR";
+/// The endings of the logs to which a program appends when it continues.
+const APPENDED_ENDINGS: [&str; 6] = [".csv", ".tsv", ".jsonl", ".ndjson", ".log", ".txt"];
 /// An attempt that continues from a checkpoint has this file, which lists the other outputs that it has got.
 pub(crate) const CARRIED_FILE: &str = "carried";
 
@@ -44,17 +47,33 @@ pub(crate) struct Imports {
     /// When this daemon has got the attempt.
     known_unix_ms: u64,
     has_ended: bool,
+    /// The logs that a checkpoint has brought, by their paths for users. It has brought their values, too.
+    restored: Manifest,
 }
 
 impl Default for Imports {
     fn default() -> Self {
-        Self { importer: LogImporter::default(), known_unix_ms: unix_ms(), has_ended: false }
+        Self {
+            importer: LogImporter::default(),
+            known_unix_ms: unix_ms(),
+            has_ended: false,
+            restored: Manifest::default(),
+        }
     }
 }
 
 /// A workspace has the logs of many trainings, and a service has none.
 fn has_logs(run: &Run) -> bool {
     WorkspaceOrigin::of(&run.spec).is_none() && !matches!(run.spec.role, JobRole::Replica { .. })
+}
+
+/// Notes the `saves` and the other `outputs` that an attempt has got. A quick job appends to a log before the first look
+/// at it, and would seem to have written all rows again.
+pub(crate) fn note_restored(run: &LocalAttempt, saves: &Manifest, outputs: &Manifest) {
+    let place = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
+    let mut logs = outputs.overlaid(&prefixed(saves, place));
+    logs.files.retain(|file| APPENDED_ENDINGS.iter().any(|ending| file.path.ends_with(ending)));
+    lock(&run.state.imports).restored = logs;
 }
 
 /// Watches the submitted logs of an attempt that is about to start. Blocks.
@@ -139,7 +158,12 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     let bundle = LazyCell::new(|| submitted_files(&run.context.blobs, &run.spec));
     let is_submitted = |path: &str| bundle.iter().any(|bundle| bundle.get(path).is_some());
     let with_inputs = LazyCell::new(|| start_files(home, run.attempt).map(Arc::new));
-    let found = || with_inputs.as_ref().or_else(|| bundle.as_ref()).cloned();
+    let restored = imports.restored.clone();
+    let with_restored = LazyCell::new(|| {
+        let given: Option<Arc<Manifest>> = with_inputs.as_ref().or_else(|| bundle.as_ref()).cloned();
+        if restored.files.is_empty() { given } else { Some(Arc::new(given.unwrap_or_default().overlaid(&restored))) }
+    });
+    let found = || with_restored.as_ref().cloned();
     let has_grown = |path: &str| {
         let size = || match found()?.get(path)?.kind {
             proto::model::blob::FileKind::File { size, .. } => Some(size),
@@ -157,7 +181,9 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     };
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
     let continues = || attempt_dir(home, run.attempt).join(CARRIED_FILE).exists();
-    let is_restored = |path: &str| (proto::version::is_within(path, saves) || continues()) && !is_submitted(path);
+    let is_restored = |path: &str| {
+        restored.get(path).is_some() || ((proto::version::is_within(path, saves) || continues()) && !is_submitted(path))
+    };
     let touched = LazyCell::new(|| run.context.blobs.touched_paths(&roots[0].1));
     let places = LogPlaces {
         track: &track_path(home, run.attempt),
