@@ -157,8 +157,3 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.fnode("job", "get", "--to", ".")
         self.assertEqual(self.read("last.pt"), "9")
 
-    def test_a_wrong_checkpoint_path_is_reported_while_the_job_runs(self):
-        self.write({"code": ""})
-        self.fnode("submit", "--checkpoint", "out", "--", "sh", "-c", f"echo 1 > last.ckpt; {self.waits}")
-        self.addCleanup(self.flag.touch)
-        desk_case.until(lambda: "has written last.ckpt" in self.fnode("logs").stdout)

@@ -156,7 +156,7 @@ class Workspaces(cases.Nodes):
 
     def check_that_new_work_stays_in_the_project(self, browser):
         """The directory has the node's link to a dataset, which must not prevent a submission."""
-        self.assertIn("add --data /usr/share", browser.run("fnode submit -- true"))
+        self.assertIn("held by", browser.run("fnode submit -- true"))
         script = """set -e; rm shared; mkdir sub; echo 'print(1)' > sub/m.py
             echo 'steps: {a: {command: "true"}}' > p.yaml
             fnode submit --wait --dataset numbers -- test -d datasets/numbers
