@@ -83,7 +83,7 @@ class Submit(Case):
             command=["main.py", "--epochs", 3],
         )
         task = {"config": "lab", "entrypoint": "bash", "command": ["main.py", "--epochs", "3"]}
-        self.assertEqual(self.requests()[0][0][-1], "dir")
+        self.assertEqual(self.requests()[0][0][-1], os.path.abspath("dir"))
         self.assertEqual(body["task"], {"command": task})
         self.assertEqual(body["values"], {"project_name": "p", "num_gpus": 1, "ram": 2})
         file = '{\n    "rate": 0.1,\n    "layers": [\n        1,\n        2\n    ]\n}'

@@ -40,7 +40,6 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.write({"data/rows.csv": "noon"})
         self.assertIn("the dataset rows would hide your data/rows.csv", self.fnode(*words, code=2).stderr)
 
-
     def test_a_job_does_not_pass_on_what_its_node_has_set(self):
         self.write({"code": ""})
         self.write({"fnode.toml": 'variables = ["MKL_*", "OMP_*"]'})
@@ -89,4 +88,3 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.assertIn(
             "write the whole command", self.fnode("schedule", "edit", "single-each-year", "--", "-x", code=2).stderr
         )
-

@@ -138,7 +138,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.sh("touch src/model", "--name", "paths")
         self.write({"src/code": "edited"})
         for path in ".", "src", "src/code":
-            self.fnode("job", "get", "paths", path, "--to", ".")
+            self.fnode("job", "get", "paths", path, "--whole", "--to", ".")
             self.assertEqual(self.read("src/code"), "edited")
 
     def test_a_restored_attempt_gets_its_arguments_or_is_said_to_begin_again(self):
@@ -156,4 +156,3 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.assertIn("\n789\n", self.fnode("job", "rerun", "short", "--resume", "--follow", "--", "--resume").stdout)
         self.fnode("job", "get", "--to", ".")
         self.assertEqual(self.read("last.pt"), "9")
-

@@ -134,7 +134,9 @@ impl JobRequest {
             self.options.extend(crate::worker_image::options(image, has_engine, is_lenient(&self.options), console)?);
         }
         // As in Foundations, the requirements are installed on top of an image.
-        let is_chosen = |option: &String| ["--packages", "--no-env", LENIENT].iter().any(|it| option.starts_with(it));
+        let is_chosen = |option: &String| {
+            ["--packages", "--no-env", "--no-bundle", LENIENT].iter().any(|it| option.starts_with(it))
+        };
         if self.options.iter().any(|option| option.starts_with("--image=")) && !self.options.iter().any(is_chosen) {
             let list =
                 ["requirements.txt", "config/requirements.txt"].into_iter().find(|it| self.directory.join(it).exists());

@@ -16,7 +16,9 @@ def bring_back(job_id: str, directory: str) -> Optional[FoundationsError]:
     :raises DaemonError: the node does not answer.
     """
     outputs = _retry(lambda: _client.default().request("GET", f"/jobs/{_client.segment(job_id)}/files"))
-    paths = [file["path"] for file in outputs["files"] if not outcome.is_file(file["path"])] + outputs.get("removed", [])
+    paths = [file["path"] for file in outputs["files"] if not outcome.is_file(file["path"])] + outputs.get(
+        "removed", []
+    )
     if not paths:
         return None
     if _home.uses_lab():
