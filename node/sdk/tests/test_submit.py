@@ -90,7 +90,7 @@ class Submit(Case):
         self.assertEqual(body["params"], {"file": file, "record": '{"rate":0.1,"layers":[1,2]}'})
         self.assertEqual(self.submit(command="main.py 'a b'")["task"]["command"]["command"], "main.py 'a b'")
         self.submit(job_dir="older name")
-        self.assertEqual(self.requests()[-1][0][-1], "older name")
+        self.assertEqual(self.requests()[-1][0][-1], os.path.abspath("older name"))
 
     def test_values_of_the_process_are_separate(self):
         foundations.set_project_name("of the process")

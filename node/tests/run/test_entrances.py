@@ -200,7 +200,7 @@ class Entrances(desk_case.DeskCase):
         for entrance in filter(lambda entrance: entrance.has_dataset, ENTRANCES):
             user = Submitter(self, experiment, entrance)
             with self.subTest(entrance=entrance.__name__):
-                self.assertRaisesRegex(AssertionError, "would hide your data/rows.csv", entrance, user)
+                self.assertRaisesRegex(AssertionError, "would hide your .*data/rows.csv", entrance, user)
             for words in user.cleanups:
                 self.lab.call("desk", *words)
 

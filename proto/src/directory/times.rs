@@ -110,7 +110,7 @@ impl BundleRef {
 pub fn attach(files: &mut Manifest, content: &[u8]) {
     let kind = FileKind::File { content: ContentId::of(content), size: content.len() as u64, executable: false };
     // A job may have made a folder with this name.
-    files.files.retain(|file| !crate::version::is_within(&file.path, TIMES_FILE));
+    files.files.retain(|file| file.path.split('/').next() != Some(TIMES_FILE));
     files.removed.retain(|path| path != TIMES_FILE);
     let at = files.files.partition_point(|file| file.path.as_str() < TIMES_FILE);
     files.files.insert(at, ManifestFile { path: TIMES_FILE.to_owned(), kind });
