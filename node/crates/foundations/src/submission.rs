@@ -134,10 +134,12 @@ impl JobRequest {
             self.options.extend(crate::worker_image::options(image, has_engine, is_lenient(&self.options), console)?);
         }
         // As in Foundations, the requirements are installed on top of an image.
-        let is_chosen = |option: &String| {
-            ["--packages", "--no-env", "--no-bundle", LENIENT].iter().any(|it| option.starts_with(it))
-        };
-        if self.options.iter().any(|option| option.starts_with("--image=")) && !self.options.iter().any(is_chosen) {
+        let has = |start: &str| self.options.iter().any(|option| option.starts_with(start));
+        let is_chosen = ["--packages", "--no-env", "--active-env", "--no-bundle", LENIENT].into_iter().any(has);
+        // Calls and the trials of a function get their packages like any job.
+        let is_stages = self.command.iter().any(|word| word == "foundations._stages");
+        let is_call = has("--env=FOUNDATIONS_CALL_FORMAT=") && !is_stages;
+        if has("--image=") && !is_chosen && !is_call {
             let list =
                 ["requirements.txt", "config/requirements.txt"].into_iter().find(|it| self.directory.join(it).exists());
             self.options.extend(list.map(|list| format!("--packages={list}")));
