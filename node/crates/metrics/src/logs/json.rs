@@ -218,6 +218,10 @@ impl JsonLog {
         let (old, own) = bytes.split_at(given_len.min(bytes.len() as u64) as usize);
         if let Some(given) = &mut position.given {
             given.pass(lines(old).rev().find_map(|line| record(line)?.step()));
+            // Steps that are counted go on after those of the earlier attempt.
+            for earlier in lines(old).filter(|_| given.is_restored).filter_map(record) {
+                earlier.into_points(steps);
+            }
         }
         for line in lines(own) {
             match record(line) {

@@ -361,7 +361,12 @@ impl<'a> LogTable<'a> {
         match &mut position.given {
             Some(given) if self.offset <= given.len => {
                 given.pass(step);
-                position.table.count(&self.columns.names, cells);
+                if given.is_restored {
+                    // Steps that are counted go on after those of the earlier attempt.
+                    self.add(cells, position, log, &mut LineBatch::default());
+                } else {
+                    position.table.count(&self.columns.names, cells);
+                }
             }
             given => {
                 batch.notes.extend(given.take().and_then(|given| given.doubt(log, step)));
