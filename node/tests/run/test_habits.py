@@ -16,6 +16,20 @@ class Anywhere:
         self.assertEqual(self.fnode("run", "python3", "train.py", "--env", "X", "--", "-h").stdout, "--env X -- -h\n")
         self.assertEqual(self.fnode("run", "..", "ls", "..", cwd="python3").stdout, "made\npython3\ntrain.py\n")
 
+    def test_the_filters_of_a_script_get_to_write_all_its_output(self):
+        script = "exec > >(while read line; do echo $(echo $line); done | tee log); seq 200; sleep 1000 >&- &"
+        expected = "".join(f"{number + 1}\n" for number in range(200))
+        for options in ([], ["--cache"]):
+            self.write({"main.sh": script})
+            self.assertEqual((self.fnode("run", *options, "bash", "main.sh").stdout, self.read("log")), (expected,) * 2)
+
+    def test_a_program_of_the_project_on_the_path_hides_that_of_the_system(self):
+        self.write({"bin/sort": "#!/bin/sh\necho mine"})
+        (self.project / "bin/sort").chmod(0o755)
+        variables = {"PATH": f"{self.project}/bin:{self.lab.environment['PATH']}"}
+        done = self.lab.execute([*self.program, "run", "sort"], variables, cwd=self.project)
+        self.assertEqual(done.stdout, "mine\n", done.stderr)
+
     def test_a_terminated_run_says_that_its_job_goes_on(self):
         process = self.begin(f"{self.waits}; touch model")
         process.terminate()

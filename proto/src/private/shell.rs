@@ -19,6 +19,11 @@ const ID_DIGITS: usize = 64;
 /// The variable of a job that lists those which its node has set. Work that the job submits does not get them.
 pub const SET_BY_NODE: &str = "FNODE_SET_BY_NODE";
 
+/// These describe the machine, except for their entries in the submitted directory.
+const SEARCH_PATHS: [&str; 2] = ["PATH", "LD_LIBRARY_PATH"];
+/// Before such a name, these give the variables with its entries that go before and after those of the node.
+const ENTRY_PREFIXES: [&str; 2] = ["FNODE_FIRST_", "FNODE_LAST_"];
+
 pub type Variables = BTreeMap<String, String>;
 
 /// It does not implement `Debug`, so that it gets into no log.
@@ -73,12 +78,15 @@ impl Shell {
         let mut values = Variables::new();
         for (name, value) in all {
             let is_of_node = of_node.contains(name.as_str()) || of_node.contains(mark_of(name, value).as_str());
+            let mark = |value: String, path: &String| marked(&value, path, &directory.unsent);
+            let in_copy = || directory.paths.iter().fold(value.clone(), mark);
             // The job must import its own copy of the code, even if this variable is named.
             if named.contains(name) && name != "PYTHONPATH" {
                 values.insert(name.clone(), value.clone());
             } else if !is_of_machine(name) && !is_of_node {
-                let mark = |value: String, path: &String| marked(&value, path, &directory.unsent);
-                values.insert(name.clone(), directory.paths.iter().fold(value.clone(), mark));
+                values.insert(name.clone(), in_copy());
+            } else if SEARCH_PATHS.contains(&name.as_str()) {
+                values.extend(own_entries(name, &in_copy()));
             }
         }
         Self { owner, values, shown: BTreeSet::new(), python: None }
@@ -128,6 +136,26 @@ impl Shell {
     pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
         let names = self.values.keys().chain(other.values.keys());
         names.filter(|name| self.values.get(*name) != other.values.get(*name)).map(String::as_str).collect()
+    }
+}
+
+/// The entries of a search path that lead into the job's copy. Those behind the system's programs stay there.
+fn own_entries(name: &str, marked_value: &str) -> impl Iterator<Item = (String, String)> {
+    let entries = Vec::from_iter(marked_value.split(':'));
+    let (first, last) = entries.split_at(entries.iter().position(|it| *it == "/usr/bin").unwrap_or(entries.len()));
+    let is_own = |entry: &&str| entry.starts_with(DIRECTORY) || *entry == "." || entry.starts_with("./");
+    let own = [first, last].map(|part| Vec::from_iter(part.iter().copied().filter(is_own)).join(":"));
+    ENTRY_PREFIXES.map(|prefix| format!("{prefix}{name}")).into_iter().zip(own).filter(|(_, own)| !own.is_empty())
+}
+
+/// Puts the entries that a shell had in its directory around the search paths of a job.
+pub fn join_search_paths(variables: &mut Variables) {
+    for name in SEARCH_PATHS {
+        let [first, last] = ENTRY_PREFIXES.map(|prefix| variables.remove(&format!("{prefix}{name}")));
+        if first.is_some() || last.is_some() {
+            let parts = [first, variables.remove(name), last].into_iter().flatten().filter(|part| !part.is_empty());
+            variables.insert(name.to_owned(), Vec::from_iter(parts).join(":"));
+        }
     }
 }
 
@@ -187,6 +215,16 @@ mod tests {
         let all = variables("A=/home/ada/p/big:/home/ada/p/bigger PATH=/home/ada/p/.venv/bin");
         let expected = variables("A=/home/ada/p/big:/job/bigger PATH=/home/ada/p/.venv/bin");
         assert_eq!(shell(&all, &["PATH"]).for_job("/job"), expected);
+    }
+
+    #[test]
+    fn entries_of_a_search_path_in_the_directory_keep_their_side_of_the_system() {
+        let all =
+            variables("PATH=/home/ada/p/bin:/home/ada/p/big:/opt/bin:/usr/bin:. LD_LIBRARY_PATH=/home/ada/p/lib:/opt");
+        let mut of_job = shell(&all, &[]).for_job("/job");
+        of_job.extend(variables("PATH=/node"));
+        join_search_paths(&mut of_job);
+        assert_eq!(of_job, variables("PATH=/job/bin:/node:. LD_LIBRARY_PATH=/job/lib"));
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub struct ProcessRow {
     pub cpu_ticks: u64,
     /// Whether the process has exited and only waits for its parent.
     pub zombie: bool,
+    /// Whether it runs, or waits for a processor or a disk.
+    pub is_busy: bool,
     pub handles_sigterm: bool,
 }
 
@@ -120,6 +122,7 @@ pub fn read_row(pid: u32) -> io::Result<ProcessRow> {
         resident_pages: stat.rss,
         cpu_ticks: stat.utime + stat.stime + children_ticks,
         zombie: matches!(stat.state, 'Z' | 'X' | 'x'),
+        is_busy: matches!(stat.state, 'R' | 'D'),
         handles_sigterm: stat.sigcatch >> (proto::ending::SIGTERM - 1) & 1 == 1,
     })
 }
@@ -237,6 +240,7 @@ mod tests {
             resident_pages: 0,
             cpu_ticks: 0,
             zombie,
+            is_busy: false,
             handles_sigterm: false,
         }
     }

@@ -91,6 +91,8 @@ fn scripts_of<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
 
 /// A path of a command that starts in `chdir`, from the top of the job's directory.
 fn resolve(chdir: Option<&str>, path: &str) -> String {
+    let from_top = path.strip_prefix(exec::place::ROOT).and_then(|rest| rest.strip_prefix("/work/"));
+    let (chdir, path) = from_top.map_or((chdir, path), |path| (None, path));
     let mut parts = Vec::new();
     for part in chdir.into_iter().chain([path]).flat_map(|path| path.split('/')) {
         match part {
@@ -259,6 +261,12 @@ mod tests {
         for other in ["python3|prepare.py|src/train.py", "python3|data/train.py", "python3|-c|print(1)", "make"] {
             assert!(!program(other, None).is_same(&train), "{other}");
         }
+    }
+
+    #[test]
+    fn a_path_that_was_led_into_the_copy_is_still_named() {
+        let command = [format!("--resume={}/work/src/out/last.pt", exec::place::ROOT)];
+        assert!(named_paths(&command, Some("src")).contains("src/out/last.pt"));
     }
 
     #[test]

@@ -109,6 +109,12 @@ pub fn lead_into_copy(job: &mut SubmitRequest, dir: &Path) -> Result<(), ClientE
     let roots = super::variables::paths_of(dir);
     for word in &mut job.command {
         let (name, value) = word.split_at(word.find("=/").filter(|_| !word.starts_with('/')).map_or(0, |at| at + 1));
+        if value.strip_prefix("/dev/fd/").is_some_and(|number| number.parse().is_ok_and(|it: u32| it > 2)) {
+            return Err(ClientError::usage(
+                format!("the job cannot read {value}, which is a pipe of your shell"),
+                "write its content into a file, or put the whole line into bash -c",
+            ));
+        }
         let Some(root) = roots.iter().find(|root| Path::new(value).starts_with(root)) else { continue };
         let Some(below) = value.strip_prefix(root.as_str()).filter(|_| !name.contains(char::is_whitespace)) else {
             continue;

@@ -65,6 +65,8 @@ pub(super) struct Attempt {
 pub(super) enum Phase {
     /// No one has asked to stop it.
     Running,
+    /// The main process has exited, and others may still write its results. The timer is the next look at them.
+    Finishing { until: Instant, work: Option<LeftoverWork> },
     /// SIGTERM was sent. The timer is the end of the grace period.
     Stopping,
     /// SIGKILL is sent repeatedly. The timer is the time of the next round.
@@ -72,6 +74,9 @@ pub(super) enum Phase {
     /// All processes have exited, perhaps because of a shutdown. The timer is the end of the wait for its signal.
     Exited { unix_ms: u64 },
 }
+
+/// The number of the processes that are left, and the processor time that they have used.
+pub(super) type LeftoverWork = (usize, u64);
 
 /// When a timeout expires. One that exceeds the range of the clock never does.
 pub(super) fn deadline(counted_from: Instant, timeout: Duration) -> Option<Instant> {
@@ -133,7 +138,7 @@ impl Attempt {
     pub(super) fn stop(&mut self, cause: StopCause, grace: Duration, now: Instant) -> bool {
         let end = now.checked_add(if self.is_supervisor { grace.saturating_add(REMOVAL_TIME) } else { grace });
         match self.phase {
-            Phase::Killing { .. } | Phase::Exited { .. } => false,
+            Phase::Finishing { .. } | Phase::Killing { .. } | Phase::Exited { .. } => false,
             Phase::Stopping => {
                 self.timer = [self.timer, end].into_iter().flatten().min();
                 false
@@ -153,7 +158,9 @@ impl Attempt {
         self.phase = match self.phase {
             Phase::Killing { since, pause } => Phase::Killing { since, pause: (pause * 2).min(ROUND_MAX) },
             Phase::Exited { .. } => return,
-            Phase::Running | Phase::Stopping => Phase::Killing { since: now, pause: ROUND_MIN },
+            Phase::Running | Phase::Finishing { .. } | Phase::Stopping => {
+                Phase::Killing { since: now, pause: ROUND_MIN }
+            }
         };
         if let Some(cause) = cause.filter(|_| self.exit.is_none()) {
             self.note_request(cause, SIGKILL);

@@ -32,6 +32,8 @@ use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started
 
 #[path = "exits.rs"]
 mod exits;
+#[path = "leftovers.rs"]
+mod leftovers;
 #[path = "pauses.rs"]
 mod pauses;
 #[path = "reuse.rs"]
@@ -228,7 +230,7 @@ impl AttemptTable {
                 continue;
             };
             let attempt = self.live.get_mut(&id).expect("`mains` contains only live attempts");
-            if attempt.phase != Phase::Stopping {
+            if attempt.phase != Phase::Stopping && (attempt.phase != Phase::Running || attempt.is_supervisor) {
                 // This must happen before the wait. Until then, the kernel cannot reuse the group number.
                 kill_group(pid);
             }
@@ -266,6 +268,7 @@ impl AttemptTable {
             let attempt = self.live.get(&id).expect("only live attempts have timers");
             match attempt.phase {
                 Phase::Running => self.begin_stop(id, StopCause::Timeout, attempt.grace, now),
+                Phase::Finishing { .. } => killing.extend((!self.keeps_waiting(id, now)).then_some(id)),
                 Phase::Stopping | Phase::Killing { .. } => killing.push(id),
                 Phase::Exited { .. } => self.finish(id, now),
             }
@@ -411,7 +414,7 @@ impl AttemptTable {
     fn begin_stop(&mut self, id: AttemptId, cause: StopCause, grace: Duration, now: Instant) {
         let Some(attempt) = self.live.get_mut(&id) else { return };
         let before = attempt.timer;
-        // If the main process has exited, the remaining processes are already being killed.
+        // If the main process has exited, the remaining processes are about to be killed.
         if attempt.stop(cause, grace, now) {
             self.stopping.insert(id);
         }
@@ -419,7 +422,7 @@ impl AttemptTable {
         self.move_timer(id, before, after);
     }
 
-    /// Finishes the attempts without remaining processes, and kills the remaining processes of the others.
+    /// Finishes the attempts without remaining processes, and deals with the remaining processes of the others.
     fn drain(&mut self, now: Instant) {
         if self.draining.is_empty() {
             return;
@@ -431,7 +434,7 @@ impl AttemptTable {
             let attempt = self.live.get(&id).expect("draining attempts are live");
             if !self.has_survivors(id, attempt) {
                 self.on_all_exited(id, now);
-            } else if attempt.phase == Phase::Running {
+            } else if attempt.phase == Phase::Running && !self.begins_to_wait(id, now) {
                 leftover.push(id);
             }
         }
@@ -460,7 +463,10 @@ impl AttemptTable {
             let after = attempt.timer;
             self.move_timer(id, before, after);
             let attempt = &self.live[&id];
-            if attempt.exit.is_none() {
+            // While a group has a process, the kernel cannot reuse its number.
+            if attempt.exit.is_none()
+                || table.below(&self.orphans.of(id).collect()).iter().any(|row| row.group == attempt.pid())
+            {
                 kill_group(attempt.pid());
             }
             attempt.cgroup.iter().for_each(Cgroup::kill);

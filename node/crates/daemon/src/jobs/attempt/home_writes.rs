@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use api::submit::Choices;
+use blobs::{BlobError, PackError};
 use exec::protocol::StartOrder;
 use exec::runner::HomeOverlay;
 use local::home::identity_of_folder;
@@ -79,32 +80,38 @@ fn text(path: &Path) -> io::Result<String> {
 
 /// Moves what an ended job has written into its home among its outputs. The real home gets a copy, as without an overlay,
 /// and only that gets the hidden entries, which are caches and settings. Blocks.
-pub(crate) fn keep(jobs: &Jobs, run: &LocalAttempt) {
+///
+/// # Errors
+/// A result cannot be moved, as on a full disk. A later call continues.
+pub(crate) fn keep(jobs: &Jobs, run: &LocalAttempt) -> Result<(), PackError> {
     let written = attempt_dir(&run.context.home, run.attempt).join(HomeOverlay::WRITTEN);
     if !fs::read_dir(&written).is_ok_and(|mut entries| entries.next().is_some()) {
-        return;
+        return Ok(());
     }
     let (home, outputs) = (homes::of_job(jobs, run), work_dir(&run.context.home, run).join(HOME_DIR));
     let kept = with_rights_of(run.user().as_ref(), || distribute(&written, home.as_deref(), &outputs));
-    if let Err(error) = kept.and_then(|kept| kept) {
-        note_in_log(run, &format!("warning: not all that the job has written into its home is kept: {error}"));
+    let of_machine = kept.flatten().map_err(|source| BlobError::Io { verb: "keep", path: written, source })?;
+    if let Some(error) = of_machine {
+        note_in_log(run, &format!("the home on this machine has not got all that the job has written there: {error}"));
     }
+    Ok(())
 }
 
-/// The first error is returned after all other entries have their places.
-fn distribute(written: &Path, home: Option<&Path>, outputs: &Path) -> io::Result<()> {
-    let mut result = Ok(());
+/// Returns the first error of a copy for the real home, which loses no result.
+fn distribute(written: &Path, home: Option<&Path>, outputs: &Path) -> io::Result<Option<io::Error>> {
+    let mut of_machine = None;
     for entry in fs::read_dir(written)?.collect::<io::Result<Vec<_>>>()? {
         let (from, name) = (entry.path(), entry.file_name());
         let is_result = !name.as_encoded_bytes().starts_with(b".");
         if let Some(home) = home {
-            result = result.and(transfer(&from, &home.join(&name), !is_result));
+            of_machine = of_machine.or(transfer(&from, &home.join(&name), !is_result).err());
         }
         if is_result {
-            result = result.and(make_folder(outputs).and_then(|()| transfer(&from, &outputs.join(&name), true)));
+            make_folder(outputs)?;
+            transfer(&from, &outputs.join(&name), true)?;
         }
     }
-    result
+    Ok(of_machine)
 }
 
 /// Copies a file, a link or a folder over what is at `to`, and follows no link. With `may_move`, `from` may be gone afterwards.

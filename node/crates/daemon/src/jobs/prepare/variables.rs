@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use proto::model::gpus::USABLE_GPU;
 use proto::model::job::StartFailure;
+use proto::reuse::variables::WITHOUT_TELEMETRY;
 use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
 use proto::{GroupSpec, Member};
 
@@ -78,6 +79,10 @@ pub(crate) fn variables(
         selects && !value.is_empty() && !run.reservation.gpus.is_empty()
     };
     env.extend(spec.variables().into_iter().filter(|variable| !chooses_cards(variable)));
+    // An image has its own search paths.
+    if !proto::image::has_image(spec) {
+        proto::private::shell::join_search_paths(&mut env);
+    }
     add_for_tools(jobs, run, user, &mut env);
     add_for_python(jobs, run, work, &mut env);
     env
@@ -89,6 +94,9 @@ fn add_for_tools(jobs: &Jobs, run: &LocalAttempt, user: Option<&User>, env: &mut
     frameworks::add_variables(spec, jobs.programs.tokens.host, env);
     super::tools::add_variables(jobs, spec, user, env);
     hub::add_variables(env);
+    for (name, value) in WITHOUT_TELEMETRY.into_iter().filter(|_| spec.options.cache.is_some()) {
+        env.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
     // A container has another home.
     if !proto::image::has_image(spec) {
         extensions::add_variable(run, env);
