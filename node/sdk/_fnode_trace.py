@@ -2,31 +2,41 @@
 
 The importer lists a directory, but uses only the names of the modules that it looks for. And a directory that is made
 with ``exist_ok`` may be there or not. Without these hints, the job would depend on all names, and on that directory.
+`_fnode_reads` adds the variables and the times, and `_fnode_network` the requests.
 """
 
 import os
 import sys
 
+import _fnode_reads
+from _fnode_hints import SDK, hint, is_installed, look
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# The tracer reads the name of a hint and a path after this start (`node/crates/tracer/src/programs.rs`).
-_HINTS = "/proc/self/fnode-trace/"
-_EVENTS = frozenset(["os.listdir", "os.scandir", "os.mkdir"])
-# The functions that list a directory for modules, or for the metadata of packages.
+_OF_LIBRARIES = frozenset(["ctypes.dlopen", "ctypes.dlsym", "ctypes.dlsym/handle", "import"])
+_EVENTS = _OF_LIBRARIES | {"os.listdir", "os.scandir", "os.mkdir"}
+# The installed modules and their functions that list a directory for modules, or for the metadata of packages.
 _IMPORTERS = {
-    "_fill_cache": "importlib",
-    "children": "metadata",
-    "safe_listdir": "pkg_resources",
-    "_packages_in": "foundations._process.runtime_info",
+    ("_frozen_importlib_external", "_fill_cache"),
+    ("importlib._bootstrap_external", "_fill_cache"),
+    ("importlib.metadata", "children"),
+    ("importlib_metadata", "children"),
+    ("pkg_resources", "safe_listdir"),
+    ("foundations._process.runtime_info", "_packages_in"),
 }
-_INSTALLED = (sys.prefix + "/lib", sys.base_prefix + "/lib", os.path.dirname(os.path.abspath(__file__)))
+# The modules of clients, and the functions of `_fnode_network` that judge their requests.
+_CLIENTS = {
+    "requests.adapters": "connect_requests",
+    "httpx._transports.default": "connect_httpx",
+    "httpx2._transports.default": "connect_httpx",
+    "wandb.sdk.lib.service.service_client": "connect_wandb",
+}
+_INSTALLED = (sys.prefix + "/lib/", sys.base_prefix + "/lib/", SDK)
 
 _machinery: "Any" = sys.modules["_frozen_importlib_external"]
 _ENDINGS = ("", *_machinery.EXTENSION_SUFFIXES, *_machinery.SOURCE_SUFFIXES, *_machinery.BYTECODE_SUFFIXES)
-# A cached function replaces the functions of `os` to see its own inputs.
-_look = os.access
 _find_spec = _machinery.FileFinder.find_spec
 _makedirs = os.makedirs
 
@@ -43,18 +53,18 @@ def _absolute(path: "Any") -> str:
 
 def _hint(name: str, path: str) -> None:
     if path:
-        _look(_HINTS + name + path, os.F_OK)
+        hint(name, path)
 
 
 def _of_project(directory: "Any") -> str:
     path = _absolute(directory)
-    return "" if path.startswith(_INSTALLED) else path
+    return "" if (path + "/").startswith(_INSTALLED) else path
 
 
 def _look_for_module(directory: "Any", name: str) -> None:
     start = _of_project(directory) and _absolute(f"{directory}/{name.rpartition('.')[2]}")
     for ending in _ENDINGS if start else ():
-        _look(start + ending, os.F_OK)
+        look(start + ending, os.F_OK)
 
 
 def _ensure(path: "Any", has_parents: bool, exist_ok: bool) -> None:
@@ -67,7 +77,23 @@ def _ensure(path: "Any", has_parents: bool, exist_ok: bool) -> None:
 
 def find_spec(self: "Any", fullname: str, target: "Any" = None) -> "Any":
     _look_for_module(self.path, fullname)
-    return _find_spec(self, fullname, target)
+    spec = _find_spec(self, fullname, target)
+    if fullname in _CLIENTS and spec is not None and spec.loader is not None:
+        _connect_after_import(spec.loader, _CLIENTS[fullname])
+    return spec
+
+
+def _connect_after_import(loader: "Any", connector: str) -> None:
+    def exec_module(module: "Any") -> None:
+        del loader.exec_module
+        loader.exec_module(module)
+        try:
+            getattr(__import__("_fnode_network"), connector)(module)
+        except AttributeError:
+            # The connections of an unknown version are a doubt.
+            return
+
+    loader.exec_module = exec_module
 
 
 def makedirs(name: "Any", mode: int = 0o777, exist_ok: bool = False) -> None:
@@ -84,8 +110,12 @@ def _audit(event: str, arguments: "tuple[Any, ...]") -> None:
         return
     function = caller.f_code.co_name
     module = str(caller.f_globals.get("__name__"))
-    if event != "os.mkdir":
-        if function in _IMPORTERS and _IMPORTERS[function] in module:
+    if event in _OF_LIBRARIES:
+        _fnode_reads.on_library(event, arguments, caller)
+    elif not is_installed(caller.f_code.co_filename):
+        return
+    elif event != "os.mkdir":
+        if (module, function) in _IMPORTERS:
             _hint("lists", _of_project(arguments[0]))
     elif function == "mkdir" and module.startswith("pathlib"):
         _ensure(arguments[0], bool(caller.f_locals.get("parents")), bool(caller.f_locals.get("exist_ok")))
@@ -103,6 +133,7 @@ def _begin() -> None:
     os.makedirs = makedirs
     _machinery.FileFinder.find_spec = find_spec
     sys.addaudithook(_audit)
+    _fnode_reads.begin()
 
 
 if hasattr(sys, "addaudithook"):

@@ -90,6 +90,7 @@ SPECIAL = [
     Pytest("cache/test_files cache/test_differential", "science"),
     Pytest("cache/test_sharing", needs="jupyter", variables=JUPYTER),
     Pytest("cache/test_network", "hub"),
+    Pytest("cache/with_walks", "walks", THOROUGH),
     Pytest(
         "cache/with_libraries cache/test_differential",
         "training",

@@ -11,12 +11,13 @@ from testing.lab import Lab, until
 
 # Its results depend on all that it gets. The files `hold` and `fail` of the test make it wait, and fail once.
 # It looks for `hold` three times before the test can remove that, because only then does a trace take it for waiting.
+# A job that appends to a file outside is never reused, unless that file is exempt.
 WORK = """
 import hashlib, os, pathlib, sys, time, foundations
 control = pathlib.Path({control!r})
 for _ in range(3):
     (control / "hold").exists()
-with open(control / "runs", "a") as runs:
+with open(control / "__pycache__/runs", "a") as runs:
     runs.write(" ".join(sys.argv[1:]) + "\\n")
 while (control / "hold").exists():
     time.sleep(0.05)
@@ -43,6 +44,7 @@ class CommandCase(unittest.TestCase):
     def setUp(self):
         self.lab, self.numbers = Lab.of(self), itertools.count()
         self.control, self.counted = self.lab.shared, 0
+        (self.control / "__pycache__").mkdir()
         self.ada, self.bob = self.person("ada", "a"), self.person("bob", "b")
 
     def person(self, name, node, config=""):
@@ -55,7 +57,7 @@ class CommandCase(unittest.TestCase):
 
     def runs(self):
         """The arguments of the runs since the last call."""
-        path = self.control / "runs"
+        path = self.control / "__pycache__/runs"
         lines = path.read_text().split("\n")[self.counted : -1] if path.exists() else []
         self.counted += len(lines)
         return sorted(lines)

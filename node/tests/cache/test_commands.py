@@ -36,13 +36,13 @@ class Jobs(CommandCase):
         self.ada.run("pause"), self.bob.run("pause")
         dry = self.bob.run("submit", "--cache", "--dataset=rows", "--dry-run", "p", "--", "python3", "work.py", "x")
         self.assertRegex(dry, f"be reused +job {first}")
-        second = self.done(self.bob, "--dataset=rows", "--name=mine", "--project=other", "--cpus=2")
+        second = self.done(self.bob, "--dataset=rows", "--name=mine", "--project=other", "--cpus=0.5")
         self.assertEqual((second["reused_from"], self.runs()), (first, ["x"]))
         self.assertEqual(self.results(self.bob, second["id"]), expected)
         for command in (["jobs"], ["job", "show", "mine"], ["job", "explain", "mine"]):
             self.assertIn(f"reused from job {first}", self.bob.run(*command))
         hours = {row["user"]: row for row in self.bob.json("usage")["rows"]}
-        self.assertAlmostEqual(hours["bob"]["cpu_hours_saved"] / hours["ada"]["cpu_hours"], 2, places=1)
+        self.assertAlmostEqual(hours["bob"]["cpu_hours_saved"] / hours["ada"]["cpu_hours"], 0.5, places=1)
         self.assertEqual((hours["bob"]["cpu_hours"], hours["ada"]["cpu_hours_saved"]), (0, 0))
 
     @pytest.mark.gate
@@ -202,23 +202,19 @@ class Jobs(CommandCase):
 
     def test_inputs_that_cannot_be_seen(self):
         for words, reason in [
-            ("--no-trace --data=/data p -- true", "--data /data"),
-            ("--nodes=2 p -- train --rows=/mnt/rows", "/mnt/rows has changed, because the job runs on several nodes"),
             ("--image=lab/none:1 p", "which image"),
             ("--files=wrok.py p -- true", "wrok.py matches no"),
         ]:
             self.assertIn(reason, self.ada.refused("submit", "--cache", *words.split()))
-        untraced = ["submit", "--cache", "--no-trace", "p", "--"]
-        self.assertIn("changes of /mnt/rows", self.ada.call(*untraced, "sh", "-c", "wc </mnt/rows").stderr)
-        self.assertIn("(in work.py)", self.ada.call(*untraced, "true").stderr)
-        sweep = self.ada.write(
-            "s.yaml",
-            "{cache: true, no_trace: true, command: [echo], method: grid, parameters: {d: {values: [/mnt/a]}}}",
-        )
-        self.assertIn("changes of /mnt/a", self.ada.call("sweep", "start", sweep, "p").stderr)
-        (self.ada.home / "p/rows").symlink_to("/mnt/rows")
-        self.assertIn("the link rows", self.ada.refused(*untraced, "true"))
-        self.done(self.ada, "--files=work.py")
+        for options, reason in [
+            (["--on-lost=fail"], "has no complete trace; --files says"),
+            (["--no-trace", f"--data={self.control}"], f"a change of --data {self.control} would go unnoticed"),
+        ]:
+            self.done(self.ada, *options)
+            self.runs_because(reason, self.ada, *options)
+        for declared in ("--files=work.py", "--no-trace", "--cache-ttl=1h"):
+            first, second = (self.done(self.ada, "--on-lost=fail", declared, word=declared) for _ in range(2))
+            self.assertEqual(second["reused_from"], first["id"])
 
     def test_a_job_that_uses_the_cluster_is_not_reused(self):
         for code, reason in [
@@ -268,8 +264,8 @@ class Jobs(CommandCase):
             self.ended(self.ada, job)
         self.assertEqual(sum("reused_from" in it for it in self.ada.json("jobs", job, "--limit=200")["jobs"]), 70)
         self.done(self.ada)
-        first = self.runs_because("in the options", self.ada, "--nodes=2")
-        second = self.done(self.bob, "--nodes=2")
+        first = self.runs_because("in the options", self.ada, "--nodes=2", "--files=work.py")
+        second = self.done(self.bob, "--nodes=2", "--files=work.py")
         self.assertEqual(second["reused_from"], first)
         self.assertEqual(self.results(self.bob, second["id"]), self.results(self.bob, first))
 

@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import signal
 import struct
 import subprocess
@@ -26,7 +27,7 @@ NOTICED = [
     ("content", ("thread", "l", ""), ("a", "two")),
     ("content", ("signal", "a", ""), ("a", "two")),
     ("content", ("child", "c", ""), ("c", "one")),
-    ("examined", ("size", "a", ""), ("a", "longer")),
+    ("time", ("size", "a", ""), ("a", "longer")),
     ("kind", ("exists", "c", ""), ("c", "one")),
     ("kind", ("mode", "a", ""), ("a", "*one")),
     ("kind", ("readlink", "l", ""), ("l", ">b")),
@@ -39,9 +40,8 @@ NOTICED = [
     ("directory", ("read", "e/a", ""), ("e", ">d")),
     ("below", ("rename", "d", "e"), ("d/a", "two")),
 ]
-# The first bytes of the events in the file of a trace.
+# The first bytes of the events in the file of a trace. Several kinds of them show the time of a file.
 EVENTS = {
-    "examined": [2],
     "kind": [1, 1],
     "content": [1, 2],
     "overwritten": [1, 4],
@@ -96,6 +96,11 @@ class Surroundings(ColleaguesCase):
         def in_scratch(name, spelling):
             return f"cat {shared}/scratch/{spelling}/{name}", lambda who, value: write(who.scratch / name, value)
 
+        def only_file(who, name):
+            folder = who.home / ".cache/huggingface/datasets/lab"
+            shutil.rmtree(folder, ignore_errors=True)
+            write(folder / name, "")
+
         return {
             "cache": in_home(".cache/chat/model"),
             "share": in_home(".local/share/chat/model"),
@@ -106,6 +111,13 @@ class Surroundings(ColleaguesCase):
             "hidden name": in_scratch("hidden", "$(printenv US''ER)"),
             "ada's path": (f"cat {shared}/scratch/ada/open", lambda who, value: write(who.scratch / "open", value)),
             "variable": ("cat $DATA_ROOT/rows", lambda who, value: who.set_data_root(value)),
+            "uv": in_home(".cache/uv/environments/a/module"),
+            "version manager": in_home(".pyenv/version"),
+            "listing": ("ls ~/.cache/huggingface/datasets/lab", lambda who, value: only_file(who, value)),
+            "file of Python": (
+                "cat $(dirname $(command -v tool))/../share/rows",
+                lambda who, value: write(who.python / "share/rows", value),
+            ),
             "package": ("python3 -c 'import lablib; print(lablib.VALUE)'", lambda who, value: who.install(value)),
             "edited package": (
                 "python3 -c 'import small; print(small.VALUE)'",
@@ -130,7 +142,7 @@ class Surroundings(ColleaguesCase):
             write(who.home / "own/rows", "equal")
         self.compare(self.ada, "cat ~/own/rows > copy")
         self.hits(self.boris, "cat ~/own/rows > copy")
-        for script in "ls ~/own/* > list; cat ~/own/rows", "ln -s ~/own data", "echo row >> ~/results":
+        for script in "ls ~/own/* > list; cat ~/own/rows", "ln -s ~/own data", "ls ~/own/* | gzip >list":
             self.compare(self.ada, script)
             self.misses("the name or the home of another account", self.boris, script)
 
@@ -192,7 +204,7 @@ class WithoutOneKind(TracedCase):
     def test_the_comparison_finds_a_stale_hit(self):
         self.daemon = self.lab.api("a")["pid"]
         wait = f'[ -z "$FNODE_JOB_ID" ] || {{ echo waits; until grep -q ") T" /proc/{self.daemon}/stat; do sleep 0.05; done; }}; "$@"'
-        for kind, step, change in {case[0]: case for case in reversed(NOTICED)}.values():
+        for kind, step, change in {case[0]: case for case in reversed(NOTICED) if case[0] in EVENTS}.values():
             with self.subTest(kind=kind):
                 self.forget_results()
                 root = self.project(FILES)

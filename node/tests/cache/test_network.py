@@ -1,5 +1,7 @@
-"""Cached calls that use network clients, the cluster's services and the Hub. A missing client skips its test."""
+"""Cached calls and jobs that use network clients, the cluster's services and the Hub. A missing client skips its test."""
 
+import http.server
+import threading
 import unittest
 from importlib.util import find_spec
 
@@ -88,6 +90,28 @@ show(lambda: max(hub.list_repo_files("lab/net")))
 show(lambda: max(it.rfilename for it in hub.dataset_info("lab/rows").siblings))
 show(lambda: urllib.request.urlopen(hub.hf_hub_url("lab/net", "a")).read().decode())
 """
+SERVER = """
+hub_port = urllib.parse.urlsplit(os.environ["SERVER"]).port
+ask = lambda: urllib.request.urlopen(os.environ["SERVER"]).status
+for _ in range(2):
+    show(ask)
+    show(lambda: socket.socket(type=socket.SOCK_DGRAM).sendto(b"", ("127.0.0.1", hub_port)))
+    show(lambda: foundations.cache(lambda: ask(), ttl=3600)())
+"""
+# Each line is a job, and whether it is reused without a lifetime.
+HUB_JOBS = [
+    ("print(open(hub.hf_hub_download('lab/net', 'a')).read())", True),
+    ("print(open(hub.snapshot_download('lab/net') + '/large').read()[:3])", True),
+    ("print(max(hub.list_repo_files('lab/net')))", True),
+    ("print(hub.get_session().get(hub.constants.ENDPOINT + '/api/trending').status_code)", False),
+]
+# It makes a run on a server of MLflow, and may then ask that server.
+MLFLOW = """
+import requests, sys
+session = requests.Session()
+for route in ("runs/create", "runs/log-batch", *sys.argv[2:]):
+    session.post(sys.argv[1] + "/api/2.0/mlflow/" + route)
+"""
 
 
 class Network(unittest.TestCase):
@@ -142,9 +166,7 @@ class Network(unittest.TestCase):
 
     @unittest.skipUnless(find_spec("huggingface_hub"), "it needs huggingface_hub")
     def test_the_hub_counts_by_commit_also_beside_the_model_of_a_job(self):
-        hub = Hub()
-        self.addCleanup(hub.close)
-        hub.connect(self.lab)
+        hub = self.start_hub()
         hub.push("lab/own", {"config.json": b"{}", "model.safetensors": b"weights"})
         ada = Person(self.lab, "ada")
         ada.write("main.py", START + HUB)
@@ -157,3 +179,51 @@ class Network(unittest.TestCase):
                     "ada", "submit", ada.project, "--follow", "--model", "hf://lab/own", "--", *command
                 )
                 self.check(output, [f"{version} {is_hit}"] * 5)
+
+    def start_hub(self):
+        hub = Hub()
+        self.addCleanup(hub.close)
+        hub.connect(self.lab)
+        hub.push("lab/net", {"a": b"old"})
+        return hub
+
+    def test_a_call_that_asks_a_server_is_stored_only_with_a_lifetime(self):
+        hub = self.start_hub()
+        output = self.run_code(Person(self.lab, "ada"), SERVER, SERVER=hub.url + "/lab/net", HF_ENDPOINT="")
+        self.check(output, ["200 False", "0 False", "200 False", "200 False", "0 False", "200 True"])
+        self.assertIn("it uses the network (127.0.0.1", output)
+
+    def run_job(self, person, code, *arguments):
+        person.write("main.py", code)
+        done = self.lab.call("ada", "run", "--cache", person.project, "--", "python3", "main.py", *arguments)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout.strip(), "fnode: reuses " in done.stderr
+
+    @unittest.skipUnless(find_spec("huggingface_hub"), "it needs huggingface_hub")
+    def test_a_job_is_reused_until_its_branch_on_the_hub_moves(self):
+        hub = self.start_hub()
+        ada = Person(self.lab, "ada")
+        for line, is_reused in HUB_JOBS:
+            for version in "old", "new":
+                hub.push("lab/net", {"a": version.encode(), "large": version.encode() * 1000, version: b""})
+                runs = [self.run_job(ada, f"import huggingface_hub as hub; {line}") for _ in range(2)]
+                expected = version if is_reused else "401"
+                self.assertEqual(runs, [(expected, False), (expected, is_reused)], line)
+        self.run_job(ada, code := f"import huggingface_hub as hub; {HUB_JOBS[0][0]}")
+        hub.is_down = True
+        self.assertEqual(self.run_job(ada, code), ("new", False))
+
+    @unittest.skipUnless(find_spec("requests"), "it needs requests")
+    def test_a_job_that_only_writes_to_a_tracker_is_reused(self):
+        class Tracker(http.server.BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def do_POST(self):
+                self.send_response(200), self.send_header("Content-Length", 0), self.end_headers()
+
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Tracker)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.server_close), self.addCleanup(server.shutdown)
+        ada, url = Person(self.lab, "ada"), f"http://127.0.0.1:{server.server_port}"
+        for routes, is_reused in ([], True), (["runs/search"], False):
+            self.assertEqual([self.run_job(ada, MLFLOW, url, *routes)[1] for _ in range(2)], [False, is_reused])

@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import unittest
@@ -88,8 +87,8 @@ class Files(TracedCase):
         self.run_in(root, "sh", "main.sh", code=1)
         (root / "rows").write_text("one")
         self.misses("has not succeeded", root, "sh", "main.sh", WANDB_MODE=None)
-        self.run_in(root, "cat", "rows", WANDB_MODE="offline")
-        self.misses("in the variable WANDB_MODE", root, "cat", "rows", WANDB_MODE=None)
+        self.run_in(root, "sh", "main.sh", "again", WANDB_MODE="offline")
+        self.misses("the variable WANDB_MODE differs", root, "sh", "main.sh", "again", WANDB_MODE=None)
 
     def test_a_file_that_was_overwritten_with_equal_bytes_comes_back(self):
         command = ["sh", "-c", "echo one >model; echo one >new; mv new other"]
@@ -114,21 +113,20 @@ class Files(TracedCase):
 
     @pytest.mark.gate
     @unittest.skipUnless(shutil.which("make"), "it needs make")
-    def test_make_depends_on_its_wildcards_and_on_the_times_of_its_targets(self):
+    def test_make_depends_on_its_listings_and_on_the_order_of_times(self):
         def checkout(order, **files):
             root = self.project({"Makefile": MAKEFILE, "data": "1", "train.sh": "cat data >model; echo made", **files})
-            for second, name in enumerate(order.split()):
+            for second, name in enumerate(["Makefile", *order.split()]):
                 os.utime(root / name, (1e9 + second,) * 2)
             return root
 
         for order, files, is_hit in [
             ("data train.sh", {}, False),
-            ("train.sh data", {"notes.md": "a"}, True),
-            ("data train.sh", {".envrc": "a"}, True),
+            ("data train.sh", {}, True),
             ("data train.sh", {"a.cfg": "a"}, False),
             ("data train.sh", {"GNUmakefile": "all:;"}, False),
             ("data train.sh model", {"model": "old"}, False),
-            ("train.sh data model", {"model": "old"}, True),
+            ("data train.sh model", {"model": "old"}, True),
             ("train.sh model data", {"model": "old"}, False),
         ]:
             self.assertEqual(self.compare(checkout(order, **files), "make", "-s").is_hit, is_hit, (order, files))
@@ -189,9 +187,12 @@ class Outside(TracedCase):
 
     def test_what_a_job_writes_outside_must_stay(self):
         root = self.project({"a": "one"})
-        command = ["sh", "-c", 'echo new >"$0/model"; echo ran >>"$0/log"', self.data]
+        appending = ["sh", "-c", 'echo ran >>"$0/log"', self.data]
+        self.run_in(root, *appending)
+        self.misses(f"has appended to {self.data}/log", root, *appending)
+        command = ["sh", "-c", 'echo new >"$0/model"', self.data]
         self.run_in(root, *command)
-        self.assertIn(f"has appended to {self.data}/log", self.hits(root, *command).stderr)
+        self.hits(root, *command)
         (self.data / "model").unlink()
         self.misses("model differs", root, *command)
         counter = ["sh", "-c", 'echo >>"$0/count"; wc -l <"$0/count"', self.data]
@@ -209,12 +210,12 @@ class Outside(TracedCase):
             self.lab.run("a", "wait", job)
             self.assertEqual(self.run_in(root, *command).is_hit, is_hit)
 
-    def test_the_cache_of_an_installer_costs_no_hit_and_other_files_in_the_home_count(self):
+    def test_the_cache_of_a_compiler_costs_no_hit_and_other_files_in_the_home_count(self):
         root = self.project({"a": "one"})
         cached = [
             "sh",
             "-c",
-            "mkdir -p ~/.cache/pip; [ -e ~/.cache/pip/a ] || echo >~/.cache/pip/a; cat ~/.cache/mine || true",
+            "mkdir -p ~/.triton; [ -e ~/.triton/a ] || echo >~/.triton/a; cat ~/.cache/mine || true",
         ]
         self.run_in(root, *cached)
         self.hits(root, *cached)
@@ -243,31 +244,22 @@ class Outside(TracedCase):
         root = self.project({"a": "one"})
         for name in "ab":
             (self.data / name).mkdir()
-        for script, is_hit in (
-            ('ls -t "$0"', False),
-            ('[ "$0/a" -nt "$0/b" ]; echo $?', False),
-            ('test -d "$0/a"', True),
+        for program, script, is_hit in (
+            ("sh", 'ls -t "$0"', False),
+            ("sh", '[ "$0/a" -nt "$0/b" ]; echo $?', False),
+            ("python3", "import os, sys; getattr(os.stat(sys.argv[1] + '/a'), 'st_m' + 'time')", False),
+            ("python3", "import os, sys; os.stat(sys.argv[1] + '/a')[8]", False),
+            ("python3", "import os, sys; os.path.isdir(sys.argv[1] + '/a')", True),
         ):
             os.utime(self.data / "a", (1, 1))
-            self.run_in(root, "sh", "-c", script, self.data)
-            self.hits(root, "sh", "-c", script, self.data)
+            self.run_in(root, program, "-c", script, self.data)
+            self.hits(root, program, "-c", script, self.data)
             os.utime(self.data / "a")
-            self.assertEqual(self.run_in(root, "sh", "-c", script, self.data).is_hit, is_hit, script)
+            self.assertEqual(self.run_in(root, program, "-c", script, self.data).is_hit, is_hit, script)
 
     def test_a_job_with_data_reuses_none_that_has_not_watched_it(self):
         self.run_in(root := self.project({"a": "one"}), "ls", "/usr/share")
         self.misses("the paths of --data", root, "ls", "/usr/share", options=["--data=/usr/share"])
-
-    def test_a_hit_names_the_network_but_not_the_job_itself(self):
-        root = self.project({"a": "one"})
-        own = "import socket as s; it = s.create_server(('127.0.0.1', 0)); s.create_connection(it.getsockname())"
-        with socket.create_server(("127.0.0.1", 0)) as server:
-            for code, is_named in (
-                (own, False),
-                (f"import socket; socket.create_connection({server.getsockname()})", True),
-            ):
-                self.run_in(root, "python3", "-c", code)
-                self.assertEqual("has used the network" in self.hits(root, "python3", "-c", code).stderr, is_named)
 
     def test_a_job_without_io_uring_keeps_its_trace_and_one_that_needs_it_is_told_the_way(self):
         code = "import ctypes, os; ctypes.CDLL(None, use_errno=True).syscall(425, 0, 0); why = os.strerror(ctypes.get_errno())"
@@ -277,14 +269,15 @@ class Outside(TracedCase):
         failed = self.run_in(root, "python3", "-c", f"{code}; exit(why)", code=1)
         self.assertIn("use --no-trace", failed.stdout + failed.stderr)
 
-    def test_without_a_complete_trace_all_files_count(self):
+    def test_without_a_complete_trace_only_declared_files_give_a_hit(self):
         mount = ["python3", "-c", "import ctypes; ctypes.CDLL(None).mount(0, 0, 0, 0, 0)"]
-        root = self.project({"a": "one"})
-        self.assertIn("because it has changed its view", self.run_in(root, *mount).stderr)
-        self.assertIn("data outside of its directory may have changed", self.hits(root, *mount).stderr)
-        self.misses(r"the files \(a\).*its view", self.project({"a": "two"}, root), *mount)
-        self.run_in(root, *mount, self.data)
-        self.misses("no complete trace", root, *mount, self.data)
+        root, declared = self.project({"a": "one"}), {"options": ["--files=a"]}
+        self.assertIn("because it has changed its view", self.run_in(root, *mount, **declared).stderr)
+        self.misses("no complete trace .*its view.*--files says", root, *mount)
+        self.hits(root, *mount, **declared)
+        self.misses(r"the files \(a\).*its view", self.project({"a": "two"}, root), *mount, **declared)
+        self.run_in(root, *mount, self.data, **declared)
+        self.misses("would go unnoticed", root, *mount, self.data, **declared)
         self.run_in(root, "true")
         self.misses("because it has --no-trace", self.project({"a": "two"}, root), "true", options=["--no-trace"])
 
@@ -293,7 +286,8 @@ class Outside(TracedCase):
 class Colleagues(ColleaguesCase):
     @pytest.mark.gate
     def test_rows_that_a_library_has_kept_do_not_reach_a_colleague(self):
-        script = "cd ~; kept=.cache/huggingface/datasets; mkdir -p $kept; test -e $kept/rows || cp $OLDPWD/corpus $kept/rows; cat $kept/rows"
+        fill = "mkdir $kept.incomplete; cp corpus $kept.incomplete/rows; echo >$kept.incomplete/dataset_info.json"
+        script = f"kept=~/.cache/huggingface/datasets/1; mkdir -p ${{kept%/*}}; test -e $kept || {{ {fill}; mv $kept.incomplete $kept; }}; cat $kept/rows"
         self.ada.run(script, files={"corpus": "old"})
         self.assertEqual(self.compare(self.ada, script, files={"corpus": "new"}).stdout, "old")
         self.assertEqual(self.compare(self.boris, script, files={"corpus": "new"}).stdout, "new")
@@ -434,7 +428,7 @@ class Processes(TracedCase):
 @pytest.mark.thorough
 class VariablesAndSteps(TracedCase):
     @pytest.mark.gate
-    def test_a_variable_that_any_source_names_is_passed_or_named(self):
+    def test_a_script_of_the_shell_depends_on_all_its_variables(self):
         root = self.project(
             {"outer.sh": "sh inner.sh", "inner.sh": "echo $LR $MY_TOKEN; printenv NCCL_P2P_DISABLE; env | grep ^HP_"}
         )

@@ -255,7 +255,7 @@ class Options(unittest.TestCase):
             self.check(self.python(code, words), words)
 
     LASTING = """name nodes processes engine shared-directory separate-directories hang-timeout preemptible outside interruptible pool array after timeout signal lost-after
-        retries on-lost checkpoint no-outputs no-capture archive warm input cache no-trace files metrics writes chdir git resume-args"""
+        retries on-lost checkpoint no-outputs no-capture archive warm input cache cache-ttl no-trace files metrics writes chdir git resume-args"""
 
     def test_services(self):
         def start(words):
@@ -297,7 +297,7 @@ class Options(unittest.TestCase):
             self.check(start(name, UNRELATED), [*words, UNRELATED], own)
 
     def test_shells(self):
-        refuses = "nodes processes engine shared-directory separate-directories hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache no-trace"
+        refuses = "nodes processes engine shared-directory separate-directories hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache cache-ttl no-trace"
         for words in self.taken("shell", refuses=refuses):
             command = self.lab.command("a", "shell", *self.files(words), *words)
             variables = {name: str(value) for name, value in {**self.lab.environment, **self.ada.variables}.items()}

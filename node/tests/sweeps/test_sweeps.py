@@ -16,7 +16,6 @@ from testing.lab import until
 import foundations
 from foundations import _client, testing, tune
 from foundations._sweeps import reports, start, trial
-from foundations._sweeps.durations import Durations
 from foundations._sweeps.space import SpaceEncoder
 
 
@@ -166,17 +165,6 @@ class Reports(support.Case):
                 # The node removes the directory some time after the end of the job.
                 shutil.rmtree(directory)
             self.assertEqual((hits, os.path.exists(self.path("first"))), ([False, True], False))
-
-    def test_only_sweeps_of_short_trials_go_without_the_cache(self):
-        os.environ.update(FNODE_SWEEP="sweep-01", XDG_CACHE_HOME=self.path("cache"))
-        durations, found = Durations(), []
-        for seconds in (0.1, 60, 0.1):
-            found.append(durations.are_short())
-            durations.add(seconds)
-        self.assertEqual([*found, durations.are_short()], [False, True, False, False])
-        os.environ["FNODE_SWEEP"] = "other-01"
-        Durations().add(0.1)
-        self.assertEqual((Durations().are_short(), durations.are_short()), (True, False))
 
     def test_a_result_without_the_objective_gets_a_warning(self):
         self.attempt([], 9)

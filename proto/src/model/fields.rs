@@ -45,8 +45,10 @@ pub const INSTALLED: FieldTag<(crate::AttemptId, BTreeMap<String, String>)> = Fi
 
 /// Why no job may reuse this one. It continues a sentence about the job.
 pub const UNREUSABLE: FieldTag<String> = FieldTag(34, PhantomData);
-/// An encoded `TraceSummary`: what the job has read and written.
-pub(crate) const TRACED: FieldTag<Vec<u8>> = FieldTag(50, PhantomData);
+/// An encoded `TraceSummary`: what the job has read and written. The tag 50 has the traces of releases before 0.7.0.
+pub(crate) const TRACED: FieldTag<Vec<u8>> = FieldTag(63, PhantomData);
+/// What the job has asked the cluster, which may answer differently later. It continues a sentence about the job.
+pub const ASKED_CLUSTER: FieldTag<String> = FieldTag(64, PhantomData);
 /// Why the later attempts of the job run without the tracer. It continues a sentence about the job.
 pub const UNTRACEABLE: FieldTag<String> = FieldTag(51, PhantomData);
 /// Why the result of a job may be wrong although it completes.

@@ -15,7 +15,7 @@ struct Exemption {
     moved_by: &'static str,
 }
 
-const EXEMPTIONS: [Exemption; 8] = [
+const EXEMPTIONS: [Exemption; 7] = [
     // Compilers name their products by a hash of the sources, and make them again if they are missing.
     Exemption {
         zone: Zone::Ignored,
@@ -26,14 +26,12 @@ const EXEMPTIONS: [Exemption; 8] = [
             PYTHONPYCACHEPREFIX=pyc TORCH_EXTENSIONS_DIR=fnode- TORCH_EXTENSIONS_DIR=extensions \
             TORCHINDUCTOR_CACHE_DIR=inductor TRITON_CACHE_DIR=triton",
     },
-    // Installers and the Hub's client keep copies of what the network would give them.
+    // The Hub's client keeps its locks and notes there, and pieces of files that are named by their hashes.
     Exemption {
         zone: Zone::Ignored,
-        paths: "$HOME/.cargo/git $HOME/.cargo/registry $HOME/.conda/pkgs $HOME/.npm $XDG_CACHE_HOME/pip \
-            $XDG_CACHE_HOME/pypoetry/artifacts $XDG_CACHE_HOME/pypoetry/cache $XDG_CACHE_HOME/uv $HF_HOME/xet \
-            $HF_HOME/.agent_harnesses* $HF_HOME/.check_for_* $HF_HUB_CACHE/.locks $HF_HUB_CACHE/CACHEDIR.TAG \
-            $HF_HUB_CACHE/version.txt $HF_HUB_CACHE/version_diffusers_cache.txt",
-        moved_by: "PIP_CACHE_DIR=pip UV_CACHE_DIR=uv",
+        paths: "$HF_HOME/xet $HF_HOME/.agent_harnesses* $HF_HOME/.check_for_* $HF_HUB_CACHE/.locks \
+            $HF_HUB_CACHE/CACHEDIR.TAG $HF_HUB_CACHE/version.txt $HF_HUB_CACHE/version_diffusers_cache.txt",
+        moved_by: "",
     },
     // These are indexes of the fonts of the machine.
     Exemption {
@@ -42,10 +40,10 @@ const EXEMPTIONS: [Exemption; 8] = [
             $XDG_CONFIG_HOME/matplotlib/fontlist-* $MPLCONFIGDIR/fontlist-*",
         moved_by: "",
     },
-    // Logins say who asks a server, and not what the job computes.
+    // Logins say who asks a server, and not what the job computes. A socket among them is a way to the outside.
     Exemption {
-        zone: Zone::Ignored,
-        paths: "$HOME/.aws $HOME/.git-credentials $HOME/.gitconfig $HOME/.netrc $HOME/.ssh $XDG_CONFIG_HOME/git \
+        zone: Zone::System,
+        paths: "$HOME/.aws $HOME/.git-credentials $HOME/.gitconfig $HOME/.kaggle $HOME/.netrc $HOME/.ssh $XDG_CONFIG_HOME/git \
             $XDG_CONFIG_HOME/wandb $HF_HOME/stored_tokens $HF_HOME/token",
         moved_by: "",
     },
@@ -66,17 +64,11 @@ const EXEMPTIONS: [Exemption; 8] = [
             /tmp/.X11-unix /tmp/nvidia-mps /var/lib/sss",
         moved_by: "CUDA_MPS_PIPE_DIRECTORY=mps",
     },
-    // A job that fills these caches has read the real input. One that finds rows there has not, so those count.
-    Exemption {
-        zone: Zone::Derived,
-        paths: "$HF_HOME/datasets $HF_HOME/modules",
-        moved_by: "HF_DATASETS_CACHE=hf HF_DATASETS_CACHE=datasets_cache HF_MODULES_CACHE=modules",
-    },
     // The programs and the settings of the machine are taken to be equal on all nodes.
     Exemption {
         zone: Zone::System,
         paths: "/bin /boot /dev /etc /lib /lib32 /lib64 /nix /proc /run /sbin /snap /sys /usr /var/cache /var/log \
-            /opt/rocm /opt/nvidia /opt/intel",
+            /opt/rocm /opt/nvidia /opt/intel /memfd:*",
         moved_by: "",
     },
 ];
@@ -101,10 +93,9 @@ pub(super) fn paths(variables: &BTreeMap<String, String>) -> Vec<(String, Zone)>
     found
 }
 
-/// Whether a path is exempt wherever it is: Python's compiled modules, and the scripts with which pyenv starts a Python.
-pub(super) fn has_exempt_name(path: &str) -> bool {
-    let has = |name: &str| path.split('/').any(|part| part == name);
-    has("__pycache__") || (has(".pyenv") && !path.contains("/.pyenv/versions/"))
+/// Python makes these files from sources that count.
+pub(super) fn is_compiled_module(path: &str) -> bool {
+    path.split('/').any(|part| part == "__pycache__")
 }
 
 fn expand(path: &str, variables: &BTreeMap<String, String>) -> Option<String> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::trace::TraceSummary;
-use super::variables::{self, CIRCUMSTANCES, named_in};
+use super::variables::{CIRCUMSTANCES, is_token};
 use crate::history::event::Event;
 use crate::history::record::JobRecord;
 use crate::model::blob::FileKind;
@@ -30,6 +30,8 @@ const IGNORED_OPTIONS: [&str; 12] = [
     "cache", "cache_trust", "files", "grace_s", "warning", "array_limit", "hang_s", "round", "job_inputs", "step",
     "lost_after_s", "shell",
 ];
+/// It rises when more counts than before, so that the results of earlier releases are not reused.
+const RULES: u32 = 2;
 /// Parts beyond this number share one hash.
 const PARTS_MAX: usize = 100;
 const BEYOND_LIMIT: &str = "one of its more than 100 variables, secrets and inputs";
@@ -40,16 +42,17 @@ pub struct JobKey(BTreeMap<String, [u8; 16]>);
 
 impl JobKey {
     pub const CODE: &str = "the files";
-    /// One part for all of them, because the hash of a single value would let a reader of the log guess it.
-    pub const SHELL: &str = "the variables of the shell";
     pub const SERVICES: &str = "the services";
 
-    /// The parts that a specification has. That of a trial must be specialized. `named` are the optional variables
-    /// that its files name. The caller adds the files, the shell, the secrets and the outputs of other jobs.
+    /// The parts that a specification has. That of a trial must be specialized. The caller adds the files, the secrets and
+    /// the outputs of other jobs. The variables of the shell are private, so no part has their hash.
     #[must_use]
-    pub fn new(spec: &GroupSpec, member: Member, named: &BTreeSet<&str>) -> Self {
+    pub fn new(spec: &GroupSpec, member: Member) -> Self {
         let (mut key, required) = (Self::default(), &spec.requirement);
+        key.add("the release of fnode", &RULES);
         key.add("the command", &spec.command);
+        key.add("the CPUs", &required.cpu_milli.div_ceil(1_000));
+        key.add("the name of the step", &spec.variables().remove("FNODE_STEP"));
         key.add("the parameters", &spec.params_json);
         key.add("the packages", &(&spec.environment, &required.python));
         key.add("the GPUs", &(required.gpus, required.gpu_model(), required.gpu_vendor(), required.gpu_share()));
@@ -68,39 +71,28 @@ impl JobKey {
             (_, Member::Index(index)) => key.add("the index", &index),
             (_, Member::Only) => {}
         }
-        for name in (named | &Self::named_by(spec)).into_iter().filter(|name| CIRCUMSTANCES.contains(name)) {
+        for name in CIRCUMSTANCES {
             let value = match name {
                 "FNODE_USER" | "FOUNDATIONS_USER" => Some(spec.user.clone()),
                 "FNODE_PROJECT" | "FOUNDATIONS_PROJECT_NAME" => Some(spec.project.clone()),
                 "FNODE_NODE" => Some(crate::model::codec::to_text(&required.nodes)),
-                "FNODE_JOB_CPUS" => Some(required.cpu_milli.div_ceil(1_000).to_string()),
                 "FNODE_ARRAY_INDEX" | "SLURM_ARRAY_TASK_ID" if let Member::Index(at) = member => Some(at.to_string()),
                 _ => spec.variables().remove(name),
             };
             key.add(&format!("{VARIABLE}{name}"), &value);
         }
-        for (name, value) in spec.env.iter().filter(|it| ![CACHE_MODE, "FOUNDATIONS_CHOICES"].contains(&it.0.as_str()))
-        {
+        let is_chosen = |name: &str| !is_token(name) && ![CACHE_MODE, "FOUNDATIONS_CHOICES"].contains(&name);
+        for (name, value) in spec.env.iter().filter(|(name, _)| is_chosen(name)) {
             key.add(&format!("{VARIABLE}{name}"), value);
         }
         key
     }
 
-    /// The optional variables that a job may read whatever its files say.
+    /// The key with only those [`CIRCUMSTANCES`] that count.
     #[must_use]
-    pub fn named_by(spec: &GroupSpec) -> BTreeSet<&'static str> {
-        let texts = spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]);
-        // The code in an image or in a pickled function cannot be searched.
-        let is_hidden = spec.image.is_some() || spec.env.contains_key("FOUNDATIONS_CALL_FORMAT");
-        let suspected = ["FNODE_STEP", "FNODE_SCHEDULE_TICK"].into_iter().filter(|_| is_hidden);
-        texts.flat_map(|text| named_in(text)).chain(suspected).collect()
-    }
-
-    /// The key without the variables that do not count, for code that names those for which `is_named` holds.
-    #[must_use]
-    pub fn counting(&self, is_named: impl Fn(&str) -> bool) -> Self {
+    pub fn counting(&self, counts: impl Fn(&str) -> bool) -> Self {
         let mut key = self.clone();
-        key.0.retain(|part, _| part.strip_prefix(VARIABLE).is_none_or(|name| variables::counts(name, &is_named)));
+        key.0.retain(|part, _| part.strip_prefix(VARIABLE).is_none_or(|it| !CIRCUMSTANCES.contains(&it) || counts(it)));
         key
     }
 
@@ -113,7 +105,7 @@ impl JobKey {
     /// The parts that must be equal beside the observations, for a result with this trace.
     #[must_use]
     pub fn beside(&self, trace: &TraceSummary) -> Self {
-        let key = self.counting(|name| trace.named.contains(name)).without(Self::CODE);
+        let key = self.counting(|name| trace.circumstances.contains(name)).without(Self::CODE);
         if trace.asks_services { key } else { key.without(Self::SERVICES) }
     }
 
@@ -169,7 +161,7 @@ pub fn obstacle(spec: &GroupSpec) -> Option<&'static str> {
     }
 }
 
-/// Whether a file is searched for the names of variables.
+/// Whether a file is searched for the names of its user, and for the times of its results.
 #[must_use]
 pub fn is_source(file: &ManifestFile) -> bool {
     let ending = std::path::Path::new(&file.path).extension();

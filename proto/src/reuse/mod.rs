@@ -3,18 +3,23 @@
 //! runs. See `docs/design/reuse.md`.
 
 pub mod dated;
+pub mod doubts;
 mod exempt;
+mod hub;
 mod key;
-pub mod make;
 pub mod observation;
 pub mod outside;
 pub mod owner;
+mod personal;
+pub mod python;
 pub mod records;
 #[cfg(test)]
 mod tests;
 pub mod trace;
+mod trackers;
 pub mod untraced;
 pub mod variables;
+pub mod walks;
 pub mod zones;
 
 pub use key::{CACHE_MODE, DIFF_FILE, JobKey, is_source, obstacle};

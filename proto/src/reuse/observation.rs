@@ -34,6 +34,8 @@ pub enum Aspect {
     Below(String),
     /// It is absent, or has the [`result_hash`] of what the job has made there.
     OwnResult(ContentId),
+    /// Its content and its modification time, which the job may have printed or compared with the clock.
+    Stamp,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,6 +60,7 @@ enum Answer<'a> {
     Entries(BTreeMap<&'a str, Answer<'a>>),
     /// A directory with its `place`.
     DatedDirectory((usize, usize)),
+    Stamped(Box<Answer<'a>>, i64),
 }
 
 /// How the files of a job differ from those of an earlier one.
@@ -220,7 +223,9 @@ impl<'a> Answering<'a> {
 
     fn answer(&mut self, Observation { aspect, path }: &Observation) -> Answer<'a> {
         let files = self.files;
-        match (aspect, files.entry(path, matches!(aspect, Aspect::Content | Aspect::Time | Aspect::Below(_)))) {
+        let has_content = matches!(aspect, Aspect::Content | Aspect::Time | Aspect::Stamp | Aspect::Below(_));
+        match (aspect, files.entry(path, has_content)) {
+            (Aspect::Stamp, entry) => Answer::Stamped(Box::new(entry), files.time(path)),
             (Aspect::Product, _) => {
                 let time = files.time(path);
                 self.products.insert(self.products.partition_point(|&other| other < time), time);

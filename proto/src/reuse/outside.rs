@@ -1,197 +1,164 @@
 //! Turns what a job has found outside of its directory into the facts that a node checks before a hit. Shared data counts
 //! by its size, times and inode. Files of which each user or each node has a copy count by their content.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use super::dated::starts_of;
+use super::hub::HubFiles;
 use super::owner::JobOwner;
+use super::python::PythonPlace;
 use super::records;
 use super::trace::{Fingerprint, OutsideFact};
-use super::variables::has_word;
+use super::zones::{Zone, Zones};
 use crate::ContentId;
 
 /// Further files count like shared data, because hashing them would delay the end of the job and each hit.
 const HASHED_BYTES_MAX: u64 = 16 << 30;
 const HASHED_FILES_MAX: usize = 100_000;
-/// People edit only small files of a package. Larger ones count by its `RECORD`.
-pub(super) const EDITED_BYTES_MAX: u64 = 1 << 20;
-/// The same for a model, whose larger files count by its commit. A tokenizer can have 30 MB.
-const MODEL_FILE_BYTES_MAX: u64 = 64 << 20;
-/// Commands that use modification times, each with the letters of the options that make it do so.
-const TIME_OPTIONS: [(&str, &str); 5] = [("ls", "tl"), ("cp", "u"), ("mv", "u"), ("date", "r"), ("rsync", "ur")];
-/// With more places, their roots stand for them.
-const PLACES_MAX: usize = 32;
-/// Words with which code reads a modification time.
-const TIME_WORDS: &str = "mtime ctime getmtime getctime st_mtime st_ctime st_mtime_ns st_ctime_ns mtimeMs lastModified -nt -ot -newer -mmin %Y";
 
 /// The files of the node on which a job has run.
 pub trait NodeFiles {
     /// The present state of a path.
     fn fingerprint(&self, path: &str) -> Fingerprint;
-    /// The hash of a file or a link that is still as the job has found it. That of an installed script leaves out its
-    /// first line, which names the place of its Python.
+    /// The hash of a file that is still as the job has found it. That of an installed script leaves out its first line,
+    /// which names the place of its Python.
     fn content(&self, found: &OutsideFact, is_installed: bool) -> Option<ContentId>;
+    /// The version of a package in a directory with packages.
+    fn version(&self, directory: &str, package: &str) -> Option<String>;
+    /// Whether conda has installed the file `name` below `prefix`, and has written that prefix into it.
+    fn is_adapted_by_conda(&self, prefix: &str, name: &str) -> bool;
 }
 
-/// Whether code may read the modification time of a path that it names.
-#[must_use]
-pub fn names_times(text: &str) -> bool {
-    // Without `stat`, `%Y` is the year of a date.
-    TIME_WORDS.split(' ').any(|word| has_word(text, word) && (word != "%Y" || text.contains("stat -")))
-        || text.split(['\n', ';', '|', '&', '(', '`']).any(has_time_option)
+/// How a fact has come about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FactSource {
+    Found,
+    Written,
+    /// The job has used the time of the path.
+    Timed,
 }
 
-/// Whether code may make a path from the home directory.
-#[must_use]
-pub fn names_home(text: &str) -> bool {
-    ["HOME", "expanduser", "homedir"].iter().any(|word| has_word(text, word))
-        || ["~/", ".home()"].iter().any(|part| text.contains(part))
-}
-
-/// Whether one command of a shell has an option as in `ls -rt` or `cp --update`.
-fn has_time_option(command: &str) -> bool {
-    let mut words = command.split_whitespace().map(|word| word.trim_matches(['"', '\'', '[', ']', ',']));
-    let letters = words.find_map(|word| TIME_OPTIONS.iter().find(|(program, _)| word == *program));
-    letters.is_some_and(|(_, letters)| {
-        words.filter_map(|word| word.strip_prefix('-')).any(|option| match option.strip_prefix('-') {
-            Some(long) => ["update", "sort=time", "reference"].iter().any(|start| long.starts_with(start)),
-            None => option.contains(|letter| letters.contains(letter)),
-        })
-    })
-}
-
+/// The facts of a trace, as the tracer has reported them.
 #[derive(Debug, Default)]
 pub struct OutsideFacts {
-    list: Vec<u8>,
+    pub(super) zones: Zones,
     pub(super) owner: JobOwner,
+    pub(super) python: PythonPlace,
+    /// A list of [`OutsideFact`], because a trace can have millions.
+    reported: Vec<u8>,
+    sources: Vec<FactSource>,
+    hub: HubFiles,
+    /// The folders that the library `datasets` has filled from the job's real input, and its locks.
+    remade: BTreeSet<String>,
+    /// The folders above them.
+    above_remade: BTreeSet<String>,
+}
+
+/// What a node checks before a hit.
+#[derive(Debug, Default)]
+pub struct CheckedFacts {
+    list: Vec<u8>,
+    /// The starts of the personal paths that the job has used, such as `/scratch/ada`.
+    pub(super) personal_roots: BTreeSet<String>,
+    /// Whether it has used personal files other than the caches and the settings of libraries, or has listed any.
+    pub(super) has_own_data: bool,
     hashed_bytes: u64,
     hashed_files: usize,
-    /// The last state of the files that count in the cache of the Hub's client.
-    of_hub: BTreeMap<String, Fingerprint>,
-    /// The times of the examined snapshots of each repository of the Hub.
-    snapshot_times: BTreeMap<String, Vec<OutsideFact>>,
-    /// The times that count only if the code names times.
-    examined: Vec<u8>,
-    /// The personal places in which the job has found or written files, such as `/home/ada/data`.
-    pub(super) places: BTreeSet<String>,
 }
 
 impl OutsideFacts {
-    pub(super) fn add_found(&mut self, fact: OutsideFact, files: &impl NodeFiles) {
-        self.add(fact, false, files);
+    pub(super) fn add(&mut self, fact: &OutsideFact, source: FactSource) {
+        self.hub.find_cache(&fact.path);
+        records::append(&mut self.reported, fact);
+        self.sources.push(source);
     }
 
-    pub(super) fn add_written(&mut self, path: String, files: &impl NodeFiles) {
-        self.add(OutsideFact { fingerprint: files.fingerprint(&path), path }, true, files);
+    pub(super) fn add_written(&mut self, path: String, node: &impl NodeFiles) {
+        let fingerprint = node.fingerprint(&path);
+        let is_lock = path.ends_with(".lock") && matches!(fingerprint, Fingerprint::File { size: 0, .. });
+        // A builder fills a folder with this ending, and then renames it.
+        let built = path.strip_suffix(".incomplete").filter(|folder| {
+            fingerprint == Fingerprint::Absent
+                && matches!(node.fingerprint(&format!("{folder}/dataset_info.json")), Fingerprint::File { .. })
+        });
+        if let Some(folder) = built {
+            self.above_remade.extend(starts_of(folder).map(str::to_owned));
+            self.remade.extend([folder.to_owned(), path.clone()]);
+        } else if is_lock {
+            self.remade.insert(path.clone());
+        }
+        self.add(&OutsideFact { path, fingerprint }, FactSource::Written);
     }
 
-    /// A path in the cache of the Hub, and the folders above it, may have been absent before the job has downloaded it.
-    fn forget_absence(&mut self, path: &str) {
-        let folders = path.match_indices('/').map(|(end, _)| &path[..end]);
-        for known in folders.chain([path]) {
-            if self.of_hub.get(known) == Some(&Fingerprint::Absent) {
-                self.of_hub.remove(known);
+    /// Whether a job that finds nothing there would make the same again.
+    fn is_remade(&self, fact: &OutsideFact) -> bool {
+        let is_existence = matches!(fact.fingerprint, Fingerprint::Absent | Fingerprint::Directory);
+        (is_existence && self.above_remade.contains(&fact.path))
+            || (!self.remade.is_empty() && starts_of(&fact.path).any(|start| self.remade.contains(start)))
+    }
+
+    /// Hashes the files that count by their content. Blocks.
+    pub(super) fn take_checked(&mut self, node: &impl NodeFiles) -> CheckedFacts {
+        let (mut checked, mut hub) = (CheckedFacts::default(), std::mem::take(&mut self.hub));
+        let reported = std::mem::take(&mut self.reported);
+        let facts = records::read::<OutsideFact>(&reported[..]).map_while(Result::ok).zip(&self.sources);
+        for (fact, &source) in facts.filter(|(fact, _)| !self.is_remade(fact)) {
+            match (hub.rest_of(&fact.path), source) {
+                (Some(_), FactSource::Timed) => hub.add_time(fact),
+                (None, FactSource::Timed) => records::append(&mut checked.list, &fact),
+                (Some(rest), _) if hub.counts(&fact, rest, source == FactSource::Written) => {
+                    hub.add(checked.by_content(fact, false, node));
+                }
+                (Some(_), _) => {}
+                (None, _) => self.add_checked(fact, &mut checked, node),
             }
         }
+        hub.into_facts().for_each(|fact| records::append(&mut checked.list, &fact));
+        checked
     }
 
-    fn add(&mut self, mut fact: OutsideFact, is_written: bool, files: &impl NodeFiles) {
-        let in_repository = path_in_hub_repository(&fact.path);
-        if in_repository.is_some() && fact.fingerprint != Fingerprint::Absent {
-            self.forget_absence(&fact.path);
+    fn add_checked(&self, mut fact: OutsideFact, checked: &mut CheckedFacts, node: &impl NodeFiles) {
+        if self.zones.of(&fact.path).0 == Zone::Packages {
+            let in_python =
+                self.python.root_of(&fact.path).and_then(|root| Some((root, fact.path.get(root.len() + 1..)?)));
+            // The version of its package of conda stands for it.
+            if in_python.is_some_and(|(root, name)| node.is_adapted_by_conda(root, name)) {
+                return;
+            }
+            fact = checked.by_content(fact, true, node);
+        } else if let Some(root) = self.owner.root_of(&fact.path) {
+            if matches!(fact.fingerprint, Fingerprint::File { .. } | Fingerprint::Listing(_)) {
+                let is_hidden = fact.path[root.len()..].starts_with("/.");
+                checked.has_own_data |= !is_hidden || matches!(fact.fingerprint, Fingerprint::Listing(_));
+                checked.personal_roots.insert(root.to_owned());
+            }
+            fact = checked.by_content(fact, false, node);
         }
-        if in_repository.is_some_and(|rest| !counts_beside_commit(rest, &fact.fingerprint, is_written)) {
-            return;
-        }
-        let is_of_hub = in_repository.is_some();
-        if !is_of_hub && matches!(fact.fingerprint, Fingerprint::File { .. } | Fingerprint::Listing(_)) {
-            let place = self.owner.place_of(&fact.path).filter(|_| self.places.len() < PLACES_MAX);
-            self.places.extend(place.or(self.owner.root_of(&fact.path)).map(str::to_owned));
-        }
-        if let Fingerprint::File { size, .. } = fact.fingerprint
-            && (is_of_hub || self.owner.root_of(&fact.path).is_some())
-            && self.may_hash(size)
-            && let Some(content) = files.content(&fact, false)
+        records::append(&mut checked.list, &fact);
+    }
+}
+
+impl CheckedFacts {
+    fn by_content(&mut self, mut fact: OutsideFact, is_installed: bool, node: &impl NodeFiles) -> OutsideFact {
+        let Fingerprint::File { size, .. } = fact.fingerprint else { return fact };
+        if self.hashed_files < HASHED_FILES_MAX
+            && size <= HASHED_BYTES_MAX - self.hashed_bytes
+            && let Some(content) = node.content(&fact, is_installed)
         {
-            fact.fingerprint = Fingerprint::Content { size, content };
-        }
-        if is_of_hub {
-            // A job that downloads a commit has the same result as one that finds it.
-            let is_listed = matches!(self.of_hub.get(&fact.path), Some(Fingerprint::Listing(_)));
-            if !(is_listed && fact.fingerprint == Fingerprint::Directory) {
-                self.of_hub.insert(fact.path, fact.fingerprint);
-            }
-        } else {
-            records::append(&mut self.list, &fact);
-        }
-    }
-
-    fn may_hash(&mut self, size: u64) -> bool {
-        let has_room = self.hashed_files < HASHED_FILES_MAX && size <= HASHED_BYTES_MAX - self.hashed_bytes;
-        if has_room {
             self.hashed_files += 1;
             self.hashed_bytes += size;
+            fact.fingerprint =
+                if is_installed { Fingerprint::Installed(content) } else { Fingerprint::Content { size, content } };
         }
-        has_room
+        fact
     }
 
-    /// `name` is the end of the path, below the directory of packages or of programs.
-    pub(super) fn add_installed(&mut self, mut fact: OutsideFact, name: String, files: &impl NodeFiles) {
-        if let Some(content) = files.content(&fact, true) {
-            fact.fingerprint = Fingerprint::Installed { name, content };
-        }
-        records::append(&mut self.list, &fact);
-    }
-
-    /// A program that picks the newest entry of a directory examines all of them, and passes over all but one. Other
-    /// programs examine a path to learn its type.
-    pub(super) fn add_time(&mut self, fact: &OutsideFact, is_passed_over: bool) {
-        if path_in_hub_repository(&fact.path).is_none() {
-            records::append(if is_passed_over { &mut self.list } else { &mut self.examined }, fact);
-        } else if let Some((parent, _)) = fact.path.rsplit_once('/').filter(|it| it.0.ends_with("/snapshots")) {
-            self.snapshot_times.entry(parent.to_owned()).or_default().push(fact.clone());
-        }
-    }
-
-    /// The list of [`OutsideFact`]. Unless it is empty, it begins with the [`Fingerprint::Origin`].
-    pub fn take_list(&mut self, python: &str, names_times: bool) -> Vec<u8> {
-        let mut list = std::mem::take(&mut self.list);
-        for (path, fingerprint) in std::mem::take(&mut self.of_hub) {
-            records::append(&mut list, &OutsideFact { path, fingerprint });
-        }
-        // Colleagues have downloaded a commit at different times. That matters only to a choice among several.
-        for fact in std::mem::take(&mut self.snapshot_times).into_values().filter(|times| times.len() > 1).flatten() {
-            records::append(&mut list, &fact);
-        }
-        if names_times {
-            list.append(&mut self.examined);
-        }
-        if !list.is_empty() {
-            let fingerprint = Fingerprint::Origin { user_name: self.owner.name.clone(), python: python.to_owned() };
-            let mut first = Vec::new();
-            records::append(&mut first, &OutsideFact { path: String::new(), fingerprint });
-            list.splice(..0, first);
-        }
+    /// The list of [`OutsideFact`], which begins with the `origin`.
+    pub(super) fn into_list(self, origin: Fingerprint) -> Vec<u8> {
+        let mut list = Vec::new();
+        records::append(&mut list, &OutsideFact { path: String::new(), fingerprint: origin });
+        list.extend(self.list);
         list
-    }
-}
-
-/// The rest of a path below a folder such as `models--openai--whisper-tiny`, if it is one that the Hub's client keeps.
-fn path_in_hub_repository(path: &str) -> Option<&str> {
-    let start = ["/models--", "/datasets--"].into_iter().find_map(|kind| path.find(kind))?;
-    let rest = path[start + 1..].split_once('/').map_or("", |(_, rest)| rest);
-    let folder = rest.split('/').next()?;
-    ["", "blobs", "refs", "snapshots", "trees", ".no_exist"].contains(&folder).then_some(rest)
-}
-
-/// A file in `refs` has the commit of a branch. The commit decides the content of large files, but not which files
-/// of it a user has downloaded.
-fn counts_beside_commit(path: &str, fingerprint: &Fingerprint, is_written: bool) -> bool {
-    match (path.split('/').next(), fingerprint) {
-        (Some("refs"), Fingerprint::File { .. }) => true,
-        (Some("refs"), Fingerprint::Absent) => path != "refs" && !is_written,
-        (Some("blobs" | "snapshots"), Fingerprint::File { size, .. }) => *size <= MODEL_FILE_BYTES_MAX,
-        (Some("snapshots"), _) => true,
-        _ => false,
     }
 }
 
@@ -199,16 +166,24 @@ fn counts_beside_commit(path: &str, fingerprint: &Fingerprint, is_written: bool)
 pub(super) mod tests {
     use super::*;
 
-    /// All paths have this fingerprint, and each file has its path as its content.
-    pub(in crate::reuse) struct UniformFiles(pub(in crate::reuse) Fingerprint);
+    /// These paths exist. Each file has its path as its content.
+    pub(in crate::reuse) struct ListedFiles(pub(in crate::reuse) Vec<(&'static str, Fingerprint)>);
 
-    impl NodeFiles for UniformFiles {
-        fn fingerprint(&self, _path: &str) -> Fingerprint {
-            self.0.clone()
+    impl NodeFiles for ListedFiles {
+        fn fingerprint(&self, path: &str) -> Fingerprint {
+            self.0.iter().find(|it| it.0 == path).map_or(Fingerprint::Absent, |it| it.1.clone())
         }
 
         fn content(&self, found: &OutsideFact, _is_installed: bool) -> Option<ContentId> {
-            (found.fingerprint == self.0).then(|| ContentId::of(found.path.as_bytes()))
+            (found.fingerprint == file(1)).then(|| ContentId::of(found.path.as_bytes()))
+        }
+
+        fn version(&self, _directory: &str, _package: &str) -> Option<String> {
+            None
+        }
+
+        fn is_adapted_by_conda(&self, _prefix: &str, _name: &str) -> bool {
+            false
         }
     }
 
@@ -224,66 +199,54 @@ pub(super) mod tests {
         fact(path, Fingerprint::Content { size: 1, content: ContentId::of(path.as_bytes()) })
     }
 
-    fn listed(facts: &mut OutsideFacts, names_times: bool) -> Vec<OutsideFact> {
-        records::read(&facts.take_list("", names_times)[..]).skip(1).map(Result::unwrap).collect()
+    /// The facts of a job of ada that has `found` some paths, and has then written others.
+    fn checked(found: &[OutsideFact], written: &[(&'static str, Fingerprint)]) -> Vec<OutsideFact> {
+        let owner = JobOwner { home: "/home/a".to_owned(), name: "ada".to_owned() };
+        let (mut facts, node) = (OutsideFacts { owner, ..OutsideFacts::default() }, ListedFiles(written.to_vec()));
+        for fact in found {
+            let is_time = matches!(fact.fingerprint, Fingerprint::DirectoryTime(_));
+            facts.add(fact, if is_time { FactSource::Timed } else { FactSource::Found });
+        }
+        written.iter().for_each(|(path, _)| facts.add_written((*path).to_owned(), &node));
+        records::read(&facts.take_checked(&node).list[..]).map(Result::unwrap).collect()
     }
 
     #[test]
     fn personal_files_count_by_content_unless_they_have_changed_since() {
-        let owner = JobOwner { home: "/home/a".to_owned(), name: "ada".to_owned() };
-        let mut facts = OutsideFacts { owner, ..OutsideFacts::default() };
-        for (path, size) in [("/home/a/model", 1), ("/scratch/ada/rows", 1), ("/nfs/rows", 1), ("/home/a/changed", 2)] {
-            facts.add_found(fact(path, file(size)), &UniformFiles(file(1)));
-        }
+        let personal = ["/home/a/model", "/scratch/ada/rows"];
         let by_stamp = [fact("/nfs/rows", file(1)), fact("/home/a/changed", file(2))];
-        assert_eq!(
-            listed(&mut facts, false),
-            [[by_content("/home/a/model"), by_content("/scratch/ada/rows")], by_stamp].concat()
-        );
+        let found = [personal.map(|path| fact(path, file(1))), by_stamp.clone()].concat();
+        assert_eq!(checked(&found, &[]), [personal.map(by_content), by_stamp].concat());
     }
 
     #[test]
-    fn a_downloaded_model_counts_by_its_commit() {
-        let mut facts = OutsideFacts::default();
-        for path in ["/hub/models--a--b", "/hub/models--a--b/refs/main", "/hub/models--a--b/blobs/12"] {
-            facts.add_found(fact(path, Fingerprint::Absent), &UniformFiles(file(1)));
-        }
-        facts.add_written("/hub/models--a--b/blobs/12".to_owned(), &UniformFiles(file(1 << 30)));
-        facts.add_written("/hub/models--a--b/refs/main".to_owned(), &UniformFiles(file(1)));
-        assert_eq!(listed(&mut facts, false), [by_content("/hub/models--a--b/refs/main")]);
-    }
-
-    #[test]
-    fn a_job_that_downloads_a_snapshot_does_not_depend_on_its_absence() {
-        let mut facts = OutsideFacts::default();
-        for folder in ["/hub/models--a--b/snapshots", "/hub/models--a--b/snapshots/1"] {
-            facts.add_found(fact(folder, Fingerprint::Absent), &UniformFiles(file(1)));
-        }
-        facts.add_found(fact("/hub/models--a--b/snapshots/1/vocab", file(1)), &UniformFiles(file(1)));
-        assert_eq!(listed(&mut facts, false), [by_content("/hub/models--a--b/snapshots/1/vocab")]);
+    fn a_downloaded_model_counts_by_its_commit_wherever_its_blobs_are() {
+        let paths =
+            ["/hub/blobs/ab/12", "/hub/models--a--b", "/hub/models--a--b/refs/main", "/hub/models--a--b/blobs/12"];
+        let written = [(paths[0], file(1 << 30)), ("/hub/blobs/ab/12.refs", file(1)), (paths[2], file(1))];
+        assert_eq!(checked(&paths.map(|path| fact(path, Fingerprint::Absent)), &written), [by_content(paths[2])]);
     }
 
     #[test]
     fn the_files_of_a_snapshot_count_and_its_time_only_beside_another() {
-        let mut facts = OutsideFacts::default();
         let absent = fact("/hub/models--a--b/snapshots/1/vocab", Fingerprint::Absent);
         let time = |path| fact(path, Fingerprint::DirectoryTime(1));
         let rivals = [time("/hub/models--a--c/snapshots/1"), time("/hub/models--a--c/snapshots/2")];
-        facts.add_found(absent.clone(), &UniformFiles(file(1)));
-        facts.add_time(&time("/hub/models--a--b/snapshots/1"), true);
-        rivals.iter().for_each(|fact| facts.add_time(fact, true));
-        assert_eq!(listed(&mut facts, false), [&[absent][..], &rivals].concat());
+        let found = [&[absent.clone(), time("/hub/models--a--b/snapshots/1")][..], &rivals].concat();
+        assert_eq!(checked(&found, &[]), [&[absent][..], &rivals].concat());
     }
 
     #[test]
-    fn a_time_counts_if_its_path_was_passed_over_or_the_code_names_times() {
-        for (code, count) in
-            [("os.path.isdir(run); time.gmtime(); date +%Y", 1), ("run.stat().st_mtime", 2), ("[ a -nt b ]", 2)]
-        {
-            let mut facts = OutsideFacts::default();
-            facts.add_time(&fact("/nfs/runs/old", Fingerprint::DirectoryTime(1)), true);
-            facts.add_time(&fact("/nfs/runs", Fingerprint::DirectoryTime(1)), false);
-            assert_eq!(listed(&mut facts, names_times(code)).len(), count, "{code}");
-        }
+    fn only_what_a_builder_of_datasets_has_filled_is_exempt() {
+        let listing = fact("/hf/csv", Fingerprint::Listing([0; 16]));
+        let found = [fact("/hf/csv/1", Fingerprint::Absent), fact("/hf/csv/1/a", Fingerprint::Absent), listing.clone()];
+        let written = [
+            ("/hf/csv/1", Fingerprint::Directory),
+            ("/hf/csv/1/a.incomplete", Fingerprint::Absent),
+            ("/hf/csv/1/a/dataset_info.json", file(1)),
+            ("/hf/csv/1/a_builder.lock", file(0)),
+            ("/hf/csv/1/mine", file(1)),
+        ];
+        assert_eq!(checked(&found, &written), [listing, fact("/hf/csv/1/mine", file(1))]);
     }
 }

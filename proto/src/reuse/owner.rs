@@ -24,19 +24,6 @@ impl JobOwner {
         Some(path[start..].find('/').map_or(path, |length| &path[..start + length]))
     }
 
-    /// The root of `path`, with its next name that is not hidden: `/home/ada/.cache/chat` of `/home/ada/.cache/chat/model`.
-    #[must_use]
-    pub fn place_of<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let mut end = self.root_of(path)?.len();
-        for name in path[end..].split('/').skip(1) {
-            end += 1 + name.len();
-            if !name.starts_with('.') {
-                break;
-            }
-        }
-        Some(&path[..end])
-    }
-
     #[must_use]
     pub fn is_named_in(&self, path: &str) -> bool {
         places_of_name(path, &self.name).next().is_some()

@@ -1,7 +1,5 @@
 //! Tests of what the key of a job contains, and of which of several equal jobs runs.
 
-use std::collections::BTreeSet;
-
 use super::*;
 use crate::history::record::{Record, RecordKey, apply_event};
 use crate::model::blob::FileKind;
@@ -27,22 +25,12 @@ fn exactly_one_of_equal_jobs_runs() {
 }
 
 #[test]
-fn the_user_counts_only_if_the_code_names_the_variable() {
-    let key =
-        |user, word: &str| JobKey::new(&GroupSpec::new(user, "p", vec![word.into()]), Member::Only, &BTreeSet::new());
-    assert_eq!(key("a", "$FNODE_USERS"), key("b", "$FNODE_USERS"));
-    assert_eq!(key("a", "$FNODE_USER").differences(&key("b", "$FNODE_USER")), ["the variable FNODE_USER"].into());
-}
-
-#[test]
-fn tokens_never_count_and_threads_only_if_the_code_names_them() {
+fn what_the_user_has_chosen_always_counts_and_a_token_never() {
     let key = |value: &str| {
         let variables = ["HF_TOKEN", "MKL_NUM_THREADS"].map(|name| (name.to_owned(), value.to_owned()));
-        JobKey::new(&GroupSpec { env: variables.into(), ..spec(1_000) }, Member::Only, &BTreeSet::new())
+        JobKey::new(&GroupSpec { env: variables.into(), ..spec(1_000) }, Member::Only).base()
     };
-    assert_eq!(key("1").base(), key("2").base());
-    let [one, other] = ["1", "2"].map(|value| key(value).counting(|_| true));
-    assert_eq!(one.differences(&other), ["the variable MKL_NUM_THREADS"].into());
+    assert_eq!(key("1").differences(&key("2")), ["the variable MKL_NUM_THREADS"].into());
 }
 
 #[test]
@@ -111,7 +99,7 @@ fn a_reused_job_has_the_outputs_and_the_log_of_its_origin_and_saves_its_useful_t
 
 #[test]
 fn a_key_changes_only_with_what_can_change_the_result() {
-    let key = |spec: GroupSpec| JobKey::new(&spec, Member::Only, &variables::CIRCUMSTANCES.into());
+    let key = |spec: GroupSpec| JobKey::new(&spec, Member::Only);
     let plain = key(spec(1_000));
     assert_eq!(JobKey::of(&after(&[plain.event(job(7))])).unwrap().shelf(), plain.shelf());
     let with = |change: fn(&mut GroupSpec)| key(changed(spec(1_000), change));
@@ -119,7 +107,7 @@ fn a_key_changes_only_with_what_can_change_the_result() {
         (with(|it| it.options.grace_s = Some(1)), None),
         (with(|it| it.env = [(CACHE_MODE.into(), "on".into())].into()), None),
         (key(spec(500)), None),
-        (key(spec(1_001)), Some("the variable FNODE_JOB_CPUS")),
+        (key(spec(1_001)), Some("the CPUs")),
         (with(|it| it.options.processes = Some(2)), Some("the options")),
         (with(|it| it.requirement.data = ["/nfs".into()].into()), Some("the paths of --data")),
         (with(|it| it.project.clear()), Some("the variable FNODE_PROJECT")),
@@ -140,30 +128,57 @@ fn a_job_that_continues_another_one_or_turns_the_cache_off_reuses_nothing() {
 
 #[test]
 fn a_trace_decides_which_optional_parts_count() {
-    let key = |entity: &str, code: &str| {
-        let spec = changed(spec(1_000), |it| it.env = [("WANDB_ENTITY".into(), entity.into())].into());
-        let mut key = JobKey::new(&spec, Member::Only, &["FNODE_USER"].into());
+    let key = |user: &str, code: &str| {
+        let mut key = JobKey::new(&GroupSpec { user: user.to_owned(), ..spec(1_000) }, Member::Only);
         key.add(JobKey::CODE, &code);
         key.add(JobKey::SERVICES, &code);
         key
     };
-    let list = (ContentId::of(b""), 0);
-    let mut trace = trace::TraceSummary {
-        attempt: attempt(7, 1, 1),
-        doubt: None,
-        inside: [(list, list.0); 2],
-        outside: list,
-        home: String::new(),
-        named: std::collections::BTreeSet::new(),
-        asks_services: false,
-        remarks: Vec::new(),
-    };
+    let mut trace = complete_trace();
     assert_eq!(trace::TraceSummary::of(&after(&[trace.event()])).as_ref(), Some(&trace));
     let (ada, bob) = (key("ada", "one"), key("bob", "two"));
     assert_eq!(ada.base().shelf(), bob.base().shelf());
     assert_eq!(ada.beside(&trace), bob.beside(&trace));
-    trace.named.insert("WANDB_ENTITY".to_owned());
+    trace.circumstances.insert("FNODE_USER".to_owned());
     trace.asks_services = true;
-    let parts = ["the services", "the variable WANDB_ENTITY"];
+    let parts = ["the services", "the variable FNODE_USER"];
     assert_eq!(ada.beside(&trace).differences(&bob.beside(&trace)), parts.into());
+}
+
+fn complete_trace() -> trace::TraceSummary {
+    let list = (ContentId::of(b""), 0);
+    trace::TraceSummary {
+        attempt: attempt(7, 1, 1),
+        doubt: None,
+        inside: [(list, list.0); 2],
+        outside: list,
+        variables: list,
+        circumstances: Default::default(),
+        walk: None,
+        asks_services: false,
+        network: None,
+        hub: Default::default(),
+    }
+}
+
+#[test]
+fn a_doubt_is_a_miss_unless_the_user_has_declared_what_answers_it() {
+    use crate::model::fields::ASKED_CLUSTER;
+    use doubts::Declarations;
+    let complete = complete_trace();
+    let online = trace::TraceSummary { network: Some("a server".to_owned()), ..complete.clone() };
+    let asked = Event::JobFields { job: job(7), fields: TaggedFields::of(&ASKED_CLUSTER, &"has asked".to_owned()) };
+    let incomplete = trace::TraceSummary { doubt: Some("has mounted".to_owned()), ..complete.clone() };
+    let declared = [(None, false), (None, true), (Some(60), false), (Some(9), true)];
+    for (events, expected) in [
+        (vec![complete.event()], [true, true, true, false]),
+        (vec![online.event()], [false, false, true, false]),
+        (vec![complete.event(), asked], [false, false, true, false]),
+        (vec![incomplete.event()], [false, true, true, false]),
+    ] {
+        let is_reused = |(ttl_s, has_inputs)| {
+            Declarations { ttl_s, has_inputs }.doubt_about(&after(&events), 10_000, None).is_none()
+        };
+        assert_eq!(declared.map(is_reused), expected, "{events:?}");
+    }
 }

@@ -7,21 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use super::dated::starts_of;
 use super::observation::{Aspect, Observation, SubmittedFiles, result_hash};
-use super::outside::{NodeFiles, OutsideFacts};
+use super::outside::{CheckedFacts, FactSource, NodeFiles, OutsideFacts};
 use super::owner::JobOwner;
-use super::records;
+use super::personal::PersonalSearch;
+use super::python::PythonPlace;
+use super::trackers::TrackerFolders;
+use super::variables::CountedVariables;
 use super::zones::Zones;
+use super::{records, walks};
 use crate::history::event::Event;
 use crate::history::record::JobRecord;
 use crate::model::blob::FileKind;
 use crate::model::codec::{decode_body, encode_body};
 use crate::model::fields::{TRACED, TaggedFields};
-use crate::{AttemptId, ContentId, Manifest, ManifestFile};
+use crate::{AttemptId, ContentId, Manifest};
 
 /// The variable with the path of the file that gets the events. A runner traces the jobs that have it.
 pub const TRACE_VARIABLE: &str = "FNODE_TRACE_FILE";
 /// The internal command that starts a program under the tracer.
 pub const TRACE_COMMAND: &str = "trace-job";
+
+pub const NO_END: &str = "has no complete trace";
 
 /// What a path outside of the job's directory has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,17 +55,15 @@ pub enum Fingerprint {
         size: u64,
         content: ContentId,
     },
-    /// A file of a Python, which may be installed elsewhere. `name` is its path below the packages or the programs.
-    Installed {
-        name: String,
-        content: ContentId,
-    },
+    /// A file of a Python. The first line of a script does not count.
+    Installed(ContentId),
     /// The modification time of a directory, in nanoseconds.
     DirectoryTime(i64),
-    /// The first fact of a list, which has no path: the name of the job's account, and the Python that the job has asked for.
+    /// The first fact of a list, which has no path. A personal result is only for jobs with the same owner.
     Origin {
-        user_name: String,
-        python: String,
+        owner: JobOwner,
+        python: PythonPlace,
+        is_personal: bool,
     },
     /// A program that was the first of its name in the job's `PATH`.
     FirstOnPath,
@@ -71,14 +75,14 @@ pub struct OutsideFact {
     pub fingerprint: Fingerprint,
 }
 
-/// The file of an attempt is a list of these (`records.rs`). A runner keeps its release while jobs run, so new kinds
-/// go to the end.
+/// The file of an attempt is a list of these (`records.rs`). A runner keeps its release while jobs run. One that cannot
+/// read the first event adds only a [`Self::Doubt`] or an [`Self::Untraceable`], so these two keep their places.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TraceEvent {
-    /// A node of 0.5.0 writes it first.
-    Began(Zones),
+    /// The node writes it first.
+    Began(Zones, JobOwner, PythonPlace),
     Inside(Observation),
-    /// A program other than make has read the times of this path.
+    /// The job has got the size and the times of this file, and was not seen to use the times.
     Examined(String),
     Outside(OutsideFact),
     /// A path outside that was written. A result only holds while it stays as the job has left it.
@@ -93,18 +97,29 @@ pub enum TraceEvent {
     Ended {
         added_ms: u64,
     },
-    /// The node writes it first. A tracer of 0.5.0 cannot read it, and so records no trace that lacks the next kinds.
-    Prepared(Zones, JobOwner),
-    /// A file of the node's Python, with its path below the packages or the programs.
-    Installed(OutsideFact, String),
-    /// The time of a path outside that the job has examined. It is passed over if the job has listed its directory, and
-    /// has not opened it.
-    Timed {
-        fact: OutsideFact,
-        is_passed_over: bool,
-    },
+    /// The time of a path outside that the job has used.
+    Timed(OutsideFact),
     /// A process outside of the job has sent it this signal.
     Signalled(u8),
+    /// It is the job's own read unless a library or a tool of the system has made it.
+    ReadVariable {
+        name: String,
+        is_own: bool,
+    },
+    /// A program, a library or a function that can read all variables unseen. `walks.rs` has the forms.
+    Walked(String),
+    /// Another way to the outside than [`Self::Connected`], for people.
+    UsedNetwork(String),
+    AskedHub(HubAnswer),
+}
+
+/// The commit of a branch or a tag on the Hugging Face Hub.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HubAnswer {
+    /// That of a file, whose response has the commit in a header, or that of a revision in the API.
+    pub url: String,
+    /// Empty if the Hub has no such repository or revision for the job.
+    pub commit: String,
 }
 
 /// A blob with a list of records, and its size.
@@ -120,13 +135,16 @@ pub struct TraceSummary {
     pub inside: [(ListRef, ContentId); 2],
     /// A list of [`OutsideFact`].
     pub outside: ListRef,
-    /// The home directory that the job had.
-    pub home: String,
-    /// The optional variables that its command or one of the files that it has read names.
-    pub named: BTreeSet<String>,
+    /// The list of its [`CountedVariables`].
+    pub variables: ListRef,
+    /// Those of them that have a part in the key.
+    pub circumstances: BTreeSet<String>,
+    /// Why all variables count. It continues the word "it".
+    pub walk: Option<String>,
     pub asks_services: bool,
-    /// What a job that reuses it must know. Each continues the word "it".
-    pub remarks: Vec<String>,
+    /// Whom it has asked, other than the Hub, a tracker and the cluster.
+    pub network: Option<String>,
+    pub hub: BTreeSet<HubAnswer>,
 }
 
 impl TraceSummary {
@@ -150,14 +168,20 @@ pub struct Trace<'a> {
     of_present: BTreeSet<Observation>,
     of_absent: Vec<u8>,
     examined: BTreeSet<String>,
-    pub outside: OutsideFacts,
+    trackers: TrackerFolders,
+    outside: OutsideFacts,
+    /// Whether the job's own code has asked for the home.
+    knows_home: bool,
+    has_begun: bool,
+    has_ended: bool,
+    doubt: Option<String>,
+    pub variables: CountedVariables,
+    pub walk: Option<String>,
     pub signal: Option<u8>,
-    pub doubt: Option<String>,
     pub appended: Option<String>,
-    has_appended_to_own: bool,
     pub connected: Vec<(String, u16)>,
-    /// `None` if the tracer has not seen the end.
-    pub added_ms: Option<u64>,
+    pub network: Option<String>,
+    pub hub: BTreeSet<HubAnswer>,
 }
 
 impl<'a> Trace<'a> {
@@ -169,45 +193,73 @@ impl<'a> Trace<'a> {
             of_present: BTreeSet::new(),
             of_absent: Vec::new(),
             examined: BTreeSet::new(),
+            trackers: TrackerFolders::new(outputs),
             outside: OutsideFacts::default(),
-            signal: None,
+            knows_home: false,
+            has_begun: false,
+            has_ended: false,
             doubt: None,
+            variables: CountedVariables::default(),
+            walk: None,
+            signal: None,
             appended: None,
-            has_appended_to_own: false,
             connected: Vec::new(),
-            added_ms: None,
+            network: None,
+            hub: BTreeSet::new(),
         }
     }
 
     pub fn add(&mut self, event: TraceEvent, node: &impl NodeFiles) {
         match event {
-            TraceEvent::Began(_) => {}
-            TraceEvent::Prepared(_, owner) => self.outside.owner = owner,
+            TraceEvent::Began(zones, owner, python) => {
+                (self.outside.zones, self.outside.owner, self.outside.python) = (zones, owner, python);
+                self.has_begun = true;
+            }
             TraceEvent::Inside(observation) => self.observe(observation),
             TraceEvent::Examined(path) => {
-                self.examined.extend(self.files.manifest.get(&path).map(|file| file.path.clone()));
-                self.observe(Observation::new(Aspect::Time, path));
+                self.examined.insert(path);
             }
-            TraceEvent::Outside(fact) => self.outside.add_found(fact, node),
+            TraceEvent::Outside(fact) => self.outside.add(&fact, FactSource::Found),
             TraceEvent::Wrote(path) => self.outside.add_written(path, node),
-            TraceEvent::Installed(fact, name) => self.outside.add_installed(fact, name, node),
-            TraceEvent::Timed { fact, is_passed_over } => self.outside.add_time(&fact, is_passed_over),
+            TraceEvent::Timed(fact) => self.outside.add(&fact, FactSource::Timed),
             TraceEvent::Signalled(signal) => self.signal = Some(signal),
-            TraceEvent::Appended(path) => {
-                self.has_appended_to_own |= self.outside.owner.root_of(&path).is_some();
-                self.appended = self.appended.take().or(Some(path));
+            // A download grows under a temporary name.
+            TraceEvent::Appended(path) if node.fingerprint(&path) == Fingerprint::Absent => {
+                self.outside.add_written(path, node)
             }
+            TraceEvent::Appended(path) => self.appended = self.appended.take().or(Some(path)),
             TraceEvent::Connected(address, port) => self.connected.push((address, port)),
+            TraceEvent::UsedNetwork(whom) => self.network = self.network.take().or(Some(whom)),
+            TraceEvent::AskedHub(answer) => {
+                self.hub.insert(answer);
+            }
+            TraceEvent::ReadVariable { name, is_own: true } => {
+                self.knows_home |= name == "HOME";
+                self.variables.add(&name);
+            }
+            TraceEvent::ReadVariable { name, is_own: false } => self.variables.add_read_by_library(&name),
+            TraceEvent::Walked(place) => {
+                if !self.variables.add_walk(&place, |directory, package| node.version(directory, package)) {
+                    self.walk.get_or_insert_with(|| walks::describe(&place));
+                }
+            }
             TraceEvent::Doubt(why) | TraceEvent::Untraceable(why) => self.doubt = self.doubt.take().or(Some(why)),
-            TraceEvent::Ended { added_ms } => self.added_ms = Some(added_ms),
+            TraceEvent::Ended { .. } => self.has_ended = true,
         }
     }
 
-    fn observe(&mut self, mut observation: Observation) {
+    /// Why the trace is incomplete. It continues the word "it".
+    #[must_use]
+    pub fn doubt(&self) -> Option<String> {
+        self.doubt.clone().or_else(|| (!self.has_begun || !self.has_ended).then(|| NO_END.to_owned()))
+    }
+
+    fn observe(&mut self, observation: Observation) {
+        let Some(mut observation) = self.trackers.trim(observation) else { return };
         let path = &observation.path;
         let is_output = || self.outputs.get(path).is_some() || !self.outputs.below(path).is_empty();
         match observation.aspect {
-            Aspect::Product if self.files.manifest.get(path).is_none() => return,
+            Aspect::Product if !self.files.contains(path) => return,
             // The outputs do not bring this path into its last state, so it must have had the same first one.
             Aspect::Overwritten if !is_output() => observation.aspect = Aspect::Content,
             _ => {}
@@ -223,7 +275,7 @@ impl<'a> Trace<'a> {
     /// The submitted files whose content counts.
     #[must_use]
     pub fn read_files(&self) -> Manifest {
-        let is_read = |it: &&Observation| matches!(it.aspect, Aspect::Content | Aspect::Time);
+        let is_read = |it: &&Observation| matches!(it.aspect, Aspect::Content | Aspect::Time | Aspect::Stamp);
         let mut paths: BTreeSet<&str> = self.of_present.iter().filter(is_read).map(|it| it.path.as_str()).collect();
         for tree in self.of_present.iter().filter(|it| matches!(it.aspect, Aspect::Below(_))) {
             paths.insert(&tree.path);
@@ -233,31 +285,30 @@ impl<'a> Trace<'a> {
         Manifest { files, removed: Vec::new() }
     }
 
-    /// Lets [`Self::has_used_name`] search for every path in the home, and not only for those that the job has used.
-    pub fn expect_home(&mut self) {
-        let home = &self.outside.owner.home;
-        self.outside.places.extend((home.len() > 1).then(|| home.clone()));
+    /// The first step of [`Self::outside`], which needs the rights of the job. Blocks.
+    pub fn hash_outside(&mut self, node: &impl NodeFiles) -> CheckedFacts {
+        self.outside.take_checked(node)
     }
 
-    /// Whether these bytes have one of the personal paths that are searched for.
-    #[must_use]
-    pub fn has_personal_path(&self, bytes: &[u8]) -> bool {
-        let text = String::from_utf8_lossy(bytes);
-        self.outside.places.iter().any(|place| text.contains(place.as_str()))
-    }
-
-    /// Whether the result belongs to the job's user. That is so if the path of an output has the name, as in
-    /// `runs/ada/model`, if an output leads to the user's files or names them, or if the job has appended to one.
-    /// `read` returns the content of an output, or nothing if it is too large to search.
-    pub fn has_used_name(&self, mut read: impl FnMut(ContentId, u64) -> Vec<u8>) -> bool {
-        let OutsideFacts { owner, places, .. } = &self.outside;
-        let is_personal = |file: &ManifestFile| match &file.kind {
-            _ if owner.is_named_in(&file.path) => true,
-            FileKind::Link(target) => target.starts_with('/') && owner.root_of(target).is_some(),
-            &FileKind::File { content, size, .. } if !places.is_empty() => self.has_personal_path(&read(content, size)),
-            _ => false,
-        };
-        self.has_appended_to_own || self.outputs.files.iter().any(is_personal)
+    /// The list of [`OutsideFact`]. If the results show the name of the job's account, that counts from now on.
+    /// `read` returns the content of an output, unless it is too large to search. Blocks.
+    pub fn outside(
+        &mut self,
+        facts: CheckedFacts,
+        log: &[u8],
+        read: impl FnMut(ContentId, u64) -> Option<Vec<u8>>,
+    ) -> Vec<u8> {
+        let OutsideFacts { owner, python, .. } = &self.outside;
+        let search = PersonalSearch { owner, python, facts: &facts, knows_home: self.knows_home };
+        let shown = search.search(self.outputs, log, read);
+        if shown.has_name {
+            self.variables.add("USER");
+        }
+        facts.into_list(Fingerprint::Origin {
+            owner: owner.clone(),
+            python: python.clone(),
+            is_personal: shown.has_path,
+        })
     }
 
     /// Lets a later job have the results at these [dated](super::dated) paths. It must not have edited them, because a
@@ -278,16 +329,6 @@ impl<'a> Trace<'a> {
         self.of_absent = kept;
     }
 
-    /// For code that names times. It may compare those of files that it also reads, and those of directories.
-    pub fn compare_all_times(&mut self) {
-        let is_folder = |path: &&String| !self.files.manifest.below(path).is_empty();
-        let kinds = self.of_present.iter().filter(|it| it.aspect == Aspect::Kind).map(|it| &it.path);
-        let folders = Vec::from_iter(kinds.filter(is_folder).cloned());
-        for path in std::mem::take(&mut self.examined).into_iter().chain(folders) {
-            self.of_present.extend([Observation::new(Aspect::Product, &path), Observation::new(Aspect::Time, path)]);
-        }
-    }
-
     /// Takes the observations of submitted paths, and the others.
     pub fn inside(&mut self) -> [Vec<u8>; 2] {
         // Such an output would replace the files that another job has there.
@@ -295,12 +336,15 @@ impl<'a> Trace<'a> {
             self.observe(Observation::listing(&file.path));
         }
         // A program compares times in order to skip a file, so one that it has examined and not read may be a product.
-        for path in std::mem::take(&mut self.examined) {
-            let read = Observation::new(Aspect::Content, path);
-            if !self.of_present.contains(&read) {
-                self.of_present.insert(Observation::new(Aspect::Product, read.path));
-            }
-        }
+        let examined = std::mem::take(&mut self.examined);
+        let is_skipped = |path: &&String| {
+            self.files.contains(path) && !self.of_present.contains(&Observation::new(Aspect::Content, *path))
+        };
+        let skipped = Vec::from_iter(examined.iter().filter(is_skipped).cloned());
+        // Libraries take the size and the time of a file for its content.
+        let aspect = if skipped.is_empty() { Aspect::Content } else { Aspect::Time };
+        examined.into_iter().for_each(|path| self.observe(Observation::new(aspect.clone(), path)));
+        skipped.into_iter().for_each(|path| self.observe(Observation::new(Aspect::Product, path)));
         let mut of_present = Vec::new();
         std::mem::take(&mut self.of_present).iter().for_each(|it| records::append(&mut of_present, it));
         [of_present, std::mem::take(&mut self.of_absent)]
@@ -316,13 +360,13 @@ pub fn observations(list: &[u8]) -> impl Iterator<Item = Observation> {
 mod tests {
     use super::*;
     use crate::reuse::observation::tests::files;
-    use crate::reuse::outside::tests::UniformFiles;
+    use crate::reuse::outside::tests::ListedFiles;
 
     /// Whether a job with the files `now` can reuse one that has made `outputs` from the files `then`.
     fn holds(events: &[TraceEvent], (then, outputs): (&str, &str), now: &str) -> bool {
         let (then, outputs, now) = (files(then), files(outputs).manifest, files(now));
         let mut trace = Trace::new(&then, &outputs);
-        events.iter().for_each(|event| trace.add(event.clone(), &UniformFiles(Fingerprint::Absent)));
+        events.iter().for_each(|event| trace.add(event.clone(), &ListedFiles(Vec::new())));
         trace.allow_own_results(["dated".to_owned()].into());
         trace.inside().iter().all(|list| then.digest(observations(list)) == now.digest(observations(list)))
     }
@@ -346,6 +390,17 @@ mod tests {
     }
 
     #[test]
+    fn earlier_runs_of_a_tracker_are_no_input_unless_the_job_reads_them() {
+        let seen = |aspect, path: &str| TraceEvent::Inside(Observation::new(aspect, path));
+        let mut events = vec![seen(Aspect::Kind, "wandb"), seen(Aspect::Kind, "wandb/latest-run")];
+        let (origin, used) = (("", "wandb/run-2/run.wandb=1"), "wandb/latest-run>run-1 wandb/run-1/run.wandb=1");
+        assert!(holds(&events, origin, used));
+        assert!(!holds(&events, ("", "model=1"), used), "that job has no tracker");
+        events.push(seen(Aspect::Directory, "wandb/latest-run"));
+        assert!(!holds(&events, origin, used));
+    }
+
+    #[test]
     fn an_empty_directory_replaces_no_files() {
         assert!(holds(&[], ("", "logs/"), "logs/"));
         assert!(!holds(&[], ("", "logs/"), "logs/old=1"));
@@ -366,9 +421,11 @@ mod tests {
     fn a_written_path_outside_must_stay_as_it_was_left() {
         let (none, outputs) = (files(""), Manifest::default());
         let mut trace = Trace::new(&none, &outputs);
-        trace.add(TraceEvent::Wrote("/nfs/out".to_owned()), &UniformFiles(Fingerprint::Directory));
-        let facts: Vec<OutsideFact> =
-            records::read(&trace.outside.take_list("", false)[..]).skip(1).map(Result::unwrap).collect();
+        let node = ListedFiles(vec![("/nfs/out", Fingerprint::Directory)]);
+        trace.add(TraceEvent::Wrote("/nfs/out".to_owned()), &node);
+        let hashed = trace.hash_outside(&node);
+        let list = trace.outside(hashed, b"", |_, _| None);
+        let facts: Vec<OutsideFact> = records::read(&list[..]).skip(1).map(Result::unwrap).collect();
         assert_eq!(facts, [OutsideFact { path: "/nfs/out".to_owned(), fingerprint: Fingerprint::Directory }]);
     }
 }

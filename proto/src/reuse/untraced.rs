@@ -1,10 +1,11 @@
-//! Jobs whose reads are not observed. All their files count, and they must not name data outside of their directory.
+//! Jobs whose reads are not observed. All their files count, and they are reused only if their user has declared that
+//! nothing else does.
 
 use super::trace::TraceSummary;
 use crate::history::record::JobRecord;
 use crate::model::blob::FileKind;
 use crate::model::fields::UNTRACEABLE;
-use crate::model::job::{OnLost, WARM_VARIABLE};
+use crate::model::job::OnLost;
 use crate::{GroupSpec, Manifest};
 
 /// Directories that have programs or devices, and no data.
@@ -17,7 +18,6 @@ pub fn obstacle_to_tracing(spec: &GroupSpec, is_turned_off: bool) -> Option<&'st
         (is_turned_off, "has --no-trace"),
         (spec.image.is_some(), "runs in a container"),
         (spec.options.nodes.is_some_and(|nodes| nodes.max > 1), "runs on several nodes"),
-        (spec.env.contains_key(WARM_VARIABLE), "has a warm start"),
         // A job that turns out to need ptrace or privileges must run a second time.
         (spec.on_lost == OnLost::Fail, "has --on-lost fail"),
     ];
@@ -42,8 +42,7 @@ pub fn named_outside(spec: &GroupSpec, files: &Manifest) -> Option<String> {
 }
 
 /// Whether a word looks like the path of data on a node.
-#[must_use]
-pub fn is_outside(word: &str) -> bool {
+fn is_outside(word: &str) -> bool {
     let in_home =
         word.split_once('/').filter(|(first, _)| first.starts_with('~') || ["$HOME", "${HOME}"].contains(first));
     let rest = word.strip_prefix('/').or(in_home.map(|it| it.1));

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::exempt;
-use super::outside::EDITED_BYTES_MAX;
-use super::trace::Fingerprint;
+use super::python::{PythonPlace, is_covered_by_version};
 use crate::version::is_within;
 
 const TEMPORARY: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
-/// The parts of an installation of Python that its version stands for.
-const OF_PYTHON: [&str; 8] = ["conda-meta", "etc", "include", "lib", "lib64", "pyvenv.cfg", "share", "ssl"];
+/// The parts of the Python beneath a built environment. Its version stands for them.
+const OF_PYTHON: [&str; 8] = ["bin", "conda-meta", "etc", "include", "lib", "lib64", "share", "ssl"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Zone {
@@ -19,57 +18,18 @@ pub enum Zone {
     Inside,
     /// All counts, also what the job writes.
     Data,
-    /// The same, except for what the job has made under a unique name.
+    /// The same, except for what the job writes into something that it has made under a unique name.
     Temporary,
     /// Nothing counts. A socket may belong to a service that reads the job's files, such as Docker.
     System,
     /// Nothing counts: it is exempt, or it is part of the job's key.
     Ignored,
-    /// The cache of a library. Only the files count that the job has found there.
-    Derived,
-    /// The packages of a Python. The files that the job has used count by their content, wherever they are installed.
+    /// A Python. All counts, and its files by their content, wherever it is installed.
     Packages,
-    /// The same for the programs beside a Python.
-    Programs,
-}
-
-impl Zone {
-    /// Whether a file counts in a zone that has only files. `name` is its path below the directory of the zone.
-    #[must_use]
-    pub fn counts_file(self, name: &str, found: &Fingerprint) -> bool {
-        match (self, found) {
-            // An empty file is a lock.
-            (Self::Derived, Fingerprint::File { size, .. }) => *size > 0,
-            // Installers write their own name and the place of the installation into the metadata.
-            (Self::Packages, Fingerprint::File { size, .. }) => {
-                *size <= EDITED_BYTES_MAX && !name.contains(".dist-info/") && !name.contains(".egg-info/")
-            }
-            // Python counts by its version, and the scripts that activate it name its place.
-            (Self::Programs, Fingerprint::File { .. } | Fingerprint::Link(_)) => {
-                !name.starts_with("python") && !name.starts_with("activate")
-            }
-            _ => false,
-        }
-    }
-}
-
-/// The directories with the packages and the programs of a Python, for an entry of its `sys.path`.
-#[must_use]
-pub fn installed_directories(entry: &str) -> Vec<(String, Zone)> {
-    if !entry.ends_with("/site-packages") && !entry.ends_with("/dist-packages") {
-        return Vec::new();
-    }
-    let programs =
-        prefix_of(entry).filter(|prefix| *prefix != "/usr").map(|prefix| (format!("{prefix}/bin"), Zone::Programs));
-    [(entry.to_owned(), Zone::Packages)].into_iter().chain(programs).collect()
-}
-
-fn prefix_of(entry: &str) -> Option<&str> {
-    entry.split_once("/lib/python").or_else(|| entry.split_once("/lib64/python")).map(|(prefix, _)| prefix)
 }
 
 /// The zone of each directory that has another one than its parent, the longest path first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zones(Vec<(String, Zone)>);
 
 impl Zones {
@@ -96,16 +56,16 @@ impl Zones {
         }
     }
 
-    /// Adds the Pythons with these entries in `sys.path`, whose versions and packages the node compares.
-    pub fn add_pythons(&mut self, entries: &[String]) {
-        for prefix in entries.iter().filter_map(|entry| prefix_of(entry)) {
-            for part in OF_PYTHON.into_iter().chain(["bin"]) {
-                self.set(&format!("{prefix}/{part}"), Zone::Ignored);
+    /// Adds the job's Python, and the directories in which it finds packages. `home` is that of the job.
+    pub fn add_python(&mut self, python: &PythonPlace, sites: &[String], home: &str) {
+        for root in python.roots().filter(|root| !is_within(home, root)) {
+            if python.prefix.is_empty() {
+                OF_PYTHON.iter().for_each(|part| self.set(&format!("{root}/{part}"), Zone::Ignored));
+            } else {
+                self.set(root, Zone::Packages);
             }
         }
-        for (directory, zone) in entries.iter().flat_map(|entry| installed_directories(entry)) {
-            self.set(&directory, zone);
-        }
+        sites.iter().for_each(|site| self.set(site, Zone::Packages));
     }
 
     /// Gives each rule also to the path that `resolve` returns for it, unless that has one.
@@ -122,9 +82,14 @@ impl Zones {
     pub fn of<'a>(&self, path: &'a str) -> (Zone, &'a str) {
         let rule = self.0.iter().find_map(|(rule, zone)| Some((*zone, rest_below(rule, path)?)));
         let (zone, rest) = rule.unwrap_or((Zone::Data, path));
+        let rest = rest.trim_start_matches('/');
         // The job's directory may itself be below a link to a cache, so only the rest is searched.
-        let is_exempt = !matches!(zone, Zone::Inside | Zone::System | Zone::Ignored) && exempt::has_exempt_name(rest);
-        (if is_exempt { Zone::Ignored } else { zone }, rest.trim_start_matches('/'))
+        let is_exempt = match zone {
+            Zone::Inside | Zone::System | Zone::Ignored => false,
+            Zone::Data | Zone::Temporary => exempt::is_compiled_module(rest),
+            Zone::Packages => exempt::is_compiled_module(rest) || is_covered_by_version(rest),
+        };
+        (if is_exempt { Zone::Ignored } else { zone }, rest)
     }
 
     /// Whether a directory leads to one with a rule. Its existence says something about the node, not about data.
@@ -136,9 +101,11 @@ impl Zones {
 }
 
 fn rest_below<'a>(rule: &str, path: &'a str) -> Option<&'a str> {
-    match rule.strip_suffix('*') {
-        Some(start) => path.strip_prefix(start),
-        None => path.strip_prefix(rule).filter(|rest| rest.is_empty() || rest.starts_with('/')),
+    // The tracer asks this for each rule and each path, so most rules are passed over by their last byte.
+    match *rule.as_bytes().last()? {
+        b'*' => path.strip_prefix(&rule[..rule.len() - 1]),
+        last if path.as_bytes().get(rule.len() - 1) != Some(&last) => None,
+        _ => path.strip_prefix(rule).filter(|rest| rest.is_empty() || rest.starts_with('/')),
     }
 }
 
@@ -157,7 +124,8 @@ mod tests {
         let mut zones = Zones::for_variables(&variables.map(|(name, value)| (name.into(), value.into())).into());
         zones.set("/home/ada/.fnode/jobs/1/work", Zone::Inside);
         zones.set("/usr/share/words", Zone::Data);
-        zones.add_pythons(&["/opt/conda/lib/python3.11/site-packages".to_owned(), "/nfs/library".to_owned()]);
+        let python = PythonPlace { prefix: "/opt/conda".to_owned(), base: "/opt/conda".to_owned() };
+        zones.add_python(&python, &["/opt/conda/lib/python3.11/site-packages".to_owned()], "/home/ada");
         zones.follow_links(|path| Some(format!("/scratch/ada/{}", path.strip_prefix("/home/ada/.cache/")?)));
         for (path, expected) in [
             ("/nfs/data/a.csv", Zone::Data),
@@ -165,19 +133,19 @@ mod tests {
             ("/nfs/library/__pycache__/a.pyc", Zone::Ignored),
             ("/nfs/triton-cache/a", Zone::Ignored),
             ("/nfs/hf/hub/a", Zone::Data),
-            ("/nfs/hf/token", Zone::Ignored),
-            ("/nfs/hf/datasets/a", Zone::Derived),
+            ("/nfs/hf/token", Zone::System),
+            ("/nfs/hf/datasets/a", Zone::Data),
             ("/home/ada/.bashrc", Zone::Data),
             ("/home/ada/.cache/torch/hub/a.pt", Zone::Data),
-            ("/home/ada/.cache/pip/a", Zone::Ignored),
-            ("/home/ada/.cache/pipeline", Zone::Data),
-            ("/home/ada/.pyenv/shims/python", Zone::Ignored),
+            ("/home/ada/.cache/uv/a", Zone::Data),
+            ("/home/ada/.cache/numbat", Zone::Data),
+            ("/home/ada/.pyenv/shims/python", Zone::Data),
             ("/home/ada/.pyenv/versions/3.9/bin/tool", Zone::Data),
-            ("/scratch/ada/pip", Zone::Ignored),
-            ("/opt/conda/lib/libz.so", Zone::Ignored),
+            ("/scratch/ada/numba", Zone::Ignored),
+            ("/opt/conda/lib/libz.so", Zone::Packages),
             ("/opt/conda/lib/python3.11/site-packages/lab.py", Zone::Packages),
-            ("/opt/conda/bin/ffmpeg", Zone::Programs),
-            ("/opt/conda/data", Zone::Data),
+            ("/opt/conda/bin/python3", Zone::Ignored),
+            ("/opt/conda/lib/python3.11/site-packages/a-1.dist-info/RECORD", Zone::Ignored),
             ("/run/nvidia-imex/socket", Zone::Ignored),
             ("/run/docker.sock", Zone::System),
             ("/usr/share/words/english", Zone::Data),

@@ -17,8 +17,7 @@ type FilesByPath = BTreeMap<Cow<'static, str>, Cow<'static, [u8]>>;
 #[include = "hydra_plugins/*"]
 #[include = "lab_client/*"]
 #[include = "sitecustomize.py"]
-#[include = "_fnode_packages.py"]
-#[include = "_fnode_trace.py"]
+#[include = "_fnode_*.py"]
 #[exclude = "*.pyc"]
 struct PythonPackage;
 

@@ -428,7 +428,7 @@ mod tests {
                 "CheckOutside",
                 &PeerRequest::CheckOutside(OutsideCheck {
                     facts: (ContentId([7; 32]), 300),
-                    home: "/home/ada".to_owned(),
+                    python: "/home/ada".to_owned(),
                     user: "bob".to_owned(),
                 }),
             ),

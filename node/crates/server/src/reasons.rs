@@ -6,7 +6,6 @@ use api::job::{JobLine, JobStatus};
 use daemon::{NodeError, NodeHandle, StorageNotices, ViewSnapshot};
 use proto::history::record::{GroupRecord, JobRecord};
 use proto::reuse::ReuseStage;
-use proto::reuse::trace::TraceSummary;
 use proto::{JobId, NodeId};
 use rules::scheduling::explain::Explanation;
 
@@ -123,15 +122,7 @@ pub(crate) fn add_cache_note(node: &NodeHandle, line: &mut JobLine) -> Result<()
     let Some(job) = line.id.parse().ok().map(|id| node.job(id)).transpose()?.flatten() else { return Ok(()) };
     let text = match (proto::reuse::origin(&job), ReuseStage::of(&job)) {
         (Some((origin, saved_ms)), _) => {
-            let trace = node.job(origin)?.filter(|it| !it.marks.deleted).as_ref().and_then(TraceSummary::of);
-            let is_complete = trace.as_ref().is_some_and(|it| it.doubt.is_none());
-            let mut remarks = trace.map(|it| it.remarks).unwrap_or_default();
-            remarks.extend(
-                (!is_complete)
-                    .then(|| "has no complete trace, so data outside of its directory may have changed".to_owned()),
-            );
-            let remarks: String = remarks.iter().map(|remark| format!("; that job {remark}")).collect();
-            format!("reuses job {origin}, which saves {}{remarks}", proto::text::length(saved_ms))
+            format!("reuses job {origin}, which saves {}", proto::text::length(saved_ms))
         }
         (None, Some((ReuseStage::Runs, why))) => format!("runs because {why}"),
         _ => return Ok(()),

@@ -1,6 +1,6 @@
-//! The system calls at which a job stops, and what each does with its paths. The filter is made from the same table.
+//! The system calls at which a job stops, and what each does with its paths. `filter.rs` uses the same table.
 
-use libc::{c_long, sock_filter};
+use libc::c_long;
 
 /// `AUDIT_ARCH_…` of this program.
 #[cfg(target_arch = "aarch64")]
@@ -8,7 +8,7 @@ pub(crate) const ARCHITECTURE: u32 = 0xc000_00b7;
 #[cfg(not(target_arch = "aarch64"))]
 pub(crate) const ARCHITECTURE: u32 = 0xc000_003e;
 /// The calls from this number on are newer than the table, and may use paths.
-const FIRST_UNKNOWN: c_long = 463;
+pub(crate) const FIRST_UNKNOWN: c_long = 463;
 /// `libc` lacks these for some targets. All architectures have the same numbers.
 const SYS_FCHMODAT2: c_long = 452;
 
@@ -63,9 +63,13 @@ pub(crate) enum Call {
     List,
     Rename(PathArgument, PathArgument, Option<usize>),
     HardLink(PathArgument, PathArgument),
-    Connect,
+    /// With the position of the address, which its length follows.
+    Connect(usize),
+    /// `sendmsg` and `sendmmsg`, whose second argument points to the address.
+    Send,
     Bind,
     Listen,
+    Accept,
     /// The filter stops `clone` only if it asks for an untraced child. The flags of `clone3` are in memory.
     Clone3,
     Seccomp,
@@ -126,7 +130,12 @@ const CALLS: &[(c_long, Call)] = {
         (libc::SYS_linkat, HardLink(at(0), at(2))),
         (libc::SYS_renameat2, Rename(at(0), at(2), Some(4))),
         (SYS_RENAMEAT, Rename(at(0), at(2), None)),
-        (libc::SYS_connect, Call::Connect),
+        (libc::SYS_connect, Call::Connect(1)),
+        (libc::SYS_sendto, Call::Connect(4)),
+        (libc::SYS_sendmsg, Call::Send),
+        (libc::SYS_sendmmsg, Call::Send),
+        (libc::SYS_accept, Call::Accept),
+        (libc::SYS_accept4, Call::Accept),
         (libc::SYS_bind, Call::Bind),
         (libc::SYS_listen, Call::Listen),
         (libc::SYS_clone3, Call::Clone3),
@@ -210,28 +219,8 @@ pub(crate) fn of_open(flags: i32) -> (FileAccess, bool) {
     (access, access != FileAccess::Create && !has(libc::O_NOFOLLOW))
 }
 
-/// The program for seccomp. It asks the tracer, and lets only `io_uring_setup` fail: the files that a ring opens
-/// cannot be seen. Docker refuses that call too, so libraries such as libuv work without it.
-pub(crate) fn filter() -> Vec<sock_filter> {
-    // Offsets in `struct seccomp_data`.
-    const NUMBER: u32 = 0;
-    const OF_ARCHITECTURE: u32 = 4;
-    const FIRST_ARGUMENT: u32 = 16;
-    let rule = |code: u32, jt, jf, k| sock_filter { code: code as u16, jt, jf, k };
-    let load = |offset| rule(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, offset);
-    let skip = |test: u32, value, if_true, if_false| rule(libc::BPF_JMP | test | libc::BPF_K, if_true, if_false, value);
-    let trace = rule(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_TRACE);
-    let mut rules = vec![load(OF_ARCHITECTURE), skip(libc::BPF_JEQ, ARCHITECTURE, 1, 0), trace, load(NUMBER)];
-    rules.extend([skip(libc::BPF_JGE, FIRST_UNKNOWN as u32, 0, 1), trace]);
-    for &(number, _) in CALLS.iter().chain(OLD_CALLS) {
-        rules.extend([skip(libc::BPF_JEQ, number as u32, 0, 1), trace]);
-    }
-    let not_implemented = rule(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32);
-    rules.extend([skip(libc::BPF_JEQ, libc::SYS_io_uring_setup as u32, 0, 1), not_implemented]);
-    rules.extend([skip(libc::BPF_JEQ, libc::SYS_clone as u32, 0, 3), load(FIRST_ARGUMENT)]);
-    rules.extend([skip(libc::BPF_JSET, libc::CLONE_UNTRACED as u32, 0, 1), trace]);
-    rules.push(rule(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW));
-    rules
+pub(crate) fn numbers() -> impl Iterator<Item = c_long> {
+    CALLS.iter().chain(OLD_CALLS).map(|(number, _)| *number)
 }
 
 #[cfg(test)]

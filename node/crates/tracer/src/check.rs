@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use proto::ContentId;
 use proto::model::blob::{os_path, path_text};
 use proto::reuse::owner::JobOwner;
+use proto::reuse::python::PythonPlace;
 use proto::reuse::records;
 use proto::reuse::trace::{Fingerprint, OutsideFact};
-use proto::reuse::zones::installed_directories;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 use crate::contents::ContentHashes;
@@ -23,40 +22,42 @@ pub struct ChangedPath {
     pub is_own_result: bool,
 }
 
+/// What the job would get on this node that wants to reuse another.
+pub struct NewJob<'a> {
+    pub owner: JobOwner,
+    pub python: PythonPlace,
+    /// The `PATH` of the node.
+    pub search_path: &'a str,
+}
+
 /// Compares one list of facts with this machine.
 pub struct FactCheck<'a> {
     list: &'a [u8],
     origin: JobOwner,
-    /// The user of the new job.
-    owner: JobOwner,
-    /// The `PATH` that it would get from the node.
-    search_path: &'a str,
-    /// The directories with the packages and the programs that the new job would get.
-    installed: Vec<String>,
+    origins_python: PythonPlace,
+    is_personal: bool,
+    new: NewJob<'a>,
     hashes: &'a ContentHashes,
     /// The directories whose entries are known to be current.
     refreshed: HashSet<PathBuf>,
 }
 
 impl<'a> FactCheck<'a> {
-    /// `home` is that of the origin. `python_path` gives the entries of `sys.path` for a version of Python. Blocks.
-    pub fn new(
-        list: &'a [u8],
-        home: String,
-        (owner, search_path): (JobOwner, &'a str),
-        python_path: impl FnOnce(&str) -> Vec<String>,
-        hashes: &'a ContentHashes,
-    ) -> Self {
-        let (name, entries) = match records::read(list).next() {
-            Some(Ok(OutsideFact { fingerprint: Fingerprint::Origin { user_name, python }, .. })) => {
-                (user_name, python_path(&python))
-            }
-            _ => (String::new(), Vec::new()),
+    /// # Errors
+    /// The list does not begin with its origin.
+    pub fn new(list: &'a [u8], new: NewJob<'a>, hashes: &'a ContentHashes) -> io::Result<Self> {
+        let Some(Ok(OutsideFact { fingerprint: Fingerprint::Origin { owner, python, is_personal }, .. })) =
+            records::read(list).next()
+        else {
+            return Err(io::ErrorKind::InvalidData.into());
         };
-        let directories = entries.iter().flat_map(|entry| installed_directories(entry));
-        let installed = directories.filter_map(|(path, _)| Some(path_text(&os_path(&path).canonicalize().ok()?)));
-        let origin = JobOwner { home, name };
-        Self { list, origin, owner, search_path, installed: installed.collect(), hashes, refreshed: HashSet::new() }
+        Ok(Self { list, origin: owner, origins_python: python, is_personal, new, hashes, refreshed: HashSet::new() })
+    }
+
+    /// Whether the result may name the files of a user other than that of the new job.
+    #[must_use]
+    pub fn is_of_other_owner(&self) -> bool {
+        self.is_personal && self.origin != self.new.owner
     }
 
     /// The first path that differs. The origin's own results count only if nothing else does. Blocks.
@@ -64,6 +65,9 @@ impl<'a> FactCheck<'a> {
     /// # Errors
     /// The list cannot be decoded.
     pub fn first_change(&mut self) -> io::Result<Option<ChangedPath>> {
+        if !self.origins_python.is_comparable_with(&self.new.python) {
+            return Ok(Some(ChangedPath { path: "the Python environment".to_owned(), is_own_result: false }));
+        }
         // The paths that the origin has missed and that exist now, until a later fact shows that it has made them.
         let mut appeared = BTreeMap::new();
         let mut own_result = None;
@@ -80,12 +84,11 @@ impl<'a> FactCheck<'a> {
     }
 
     fn changed_path(&mut self, OutsideFact { path, fingerprint: earlier }: &OutsideFact) -> Option<String> {
-        let own = self.origin.translate(path, &self.owner);
+        let own = self.translate(path);
         let expected = match earlier {
             Fingerprint::Origin { .. } => return None,
-            Fingerprint::Installed { name, content } => return self.changed_installed(path, name, *content),
             Fingerprint::FirstOnPath => return self.other_program(&own),
-            Fingerprint::Link(target) => Fingerprint::Link(self.origin.translate(target, &self.owner)),
+            Fingerprint::Link(target) => Fingerprint::Link(self.translate(target)),
             _ => earlier.clone(),
         };
         // A link that all users have leads to the same place for all.
@@ -96,12 +99,18 @@ impl<'a> FactCheck<'a> {
         (own != *path && self.is_visible(path) && !self.holds(path, earlier)).then(|| path.clone())
     }
 
+    /// The path that the new job would use in place of one of the origin.
+    fn translate(&self, path: &str) -> String {
+        let in_python = self.origins_python.translate(path, &self.new.python);
+        in_python.unwrap_or_else(|| self.origin.translate(path, &self.new.owner))
+    }
+
     /// A personal file has a time in its fact only if the origin may have compared it. Equal bytes then still differ.
     fn describe(&self, path: String, earlier: &Fingerprint) -> String {
         let is_about_time = match (earlier, fingerprint(&os_path(&path))) {
             (Fingerprint::DirectoryTime(_), Fingerprint::Directory) => true,
             (Fingerprint::File { size, .. }, Fingerprint::File { size: found, .. }) => {
-                *size == found && self.owner.root_of(&path).is_some()
+                *size == found && self.new.owner.root_of(&path).is_some()
             }
             _ => false,
         };
@@ -111,28 +120,16 @@ impl<'a> FactCheck<'a> {
     /// A program of the new job's user that its `PATH` would find in place of this one.
     fn other_program(&self, program: &str) -> Option<String> {
         let program = os_path(program);
-        let found = first_on_path(program.file_name()?, self.search_path.as_ref())?;
+        let found = first_on_path(program.file_name()?, self.new.search_path.as_ref())?;
         let is_other = found.canonicalize().ok() != program.canonicalize().ok();
         let directory = path_text(&found.parent()?.canonicalize().ok()?);
-        (is_other && self.owner.root_of(&directory).is_some()).then(|| path_text(&found))
+        (is_other && self.new.owner.root_of(&directory).is_some()).then(|| path_text(&found))
     }
 
     /// Whether the new job could look at a personal path of the origin.
     fn is_visible(&self, path: &str) -> bool {
-        let root = self.origin.root_of(path).unwrap_or(path);
+        let root = self.origins_python.root_of(path).or_else(|| self.origin.root_of(path)).unwrap_or(path);
         fingerprint(&os_path(root)) != Fingerprint::Absent && fingerprint(&os_path(path)) != Fingerprint::Forbidden
-    }
-
-    /// Another installation may lack a file of the origin's installer, such as `_virtualenv.py`. The lists of the packages
-    /// show all other missing files.
-    fn changed_installed(&mut self, path: &str, name: &str, content: ContentId) -> Option<String> {
-        let places = Vec::from_iter(self.installed.iter().map(|directory| format!("{directory}/{name}")));
-        let is_file = |place: &String| os_path(place).is_file();
-        let own =
-            if places.iter().any(|it| it == path) { path.to_owned() } else { places.into_iter().find(is_file)? };
-        let place = os_path(&own);
-        self.refresh(&place);
-        (self.hashes.of(&place, &fingerprint(&place), true) != Some(content)).then_some(own)
     }
 
     fn holds(&mut self, path: &str, earlier: &Fingerprint) -> bool {
@@ -153,6 +150,7 @@ impl<'a> FactCheck<'a> {
                 matches!(now, Fingerprint::File { size: found, .. } if found == *size)
                     && self.hashes.of(path, &now, false) == Some(*content)
             }
+            Fingerprint::Installed(content) => self.hashes.of(path, &fingerprint(path), true) == Some(*content),
             _ => fingerprint(path) == *earlier,
         }
     }

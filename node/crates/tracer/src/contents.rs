@@ -1,7 +1,8 @@
 //! Hashes the files outside of a job that count by their content. A node remembers the hashes, so that it reads a large
 //! model once, and not before each hit.
 
-use std::collections::HashMap;
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -33,10 +34,9 @@ impl ContentHashes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The hash of a file or a link. `None` if it does not have this fingerprint, or cannot be read. Blocks.
+    /// The hash of a file. `None` if it does not have this fingerprint, or cannot be read. Blocks.
     pub(crate) fn of(&self, path: &Path, expected: &Fingerprint, is_installed: bool) -> Option<ContentId> {
         match expected {
-            Fingerprint::Link(target) => Some(ContentId::of(target.as_bytes())),
             // The file then counts as changed, and the line of the miss names it.
             Fingerprint::File { .. } => self.of_file(path, expected, is_installed).unwrap_or_default(),
             _ => None,
@@ -80,12 +80,53 @@ fn hash(file: &File, is_executable: bool, is_installed: bool) -> io::Result<Cont
     Ok(ContentId(*hasher.finalize().as_bytes()))
 }
 
-impl NodeFiles for ContentHashes {
+/// The files of this node, for the trace of one job.
+pub struct FilesOfNode<'a> {
+    hashes: &'a ContentHashes,
+    /// By prefix: the files in which conda has replaced its placeholder.
+    adapted: RefCell<HashMap<String, HashSet<String>>>,
+}
+
+impl<'a> FilesOfNode<'a> {
+    #[must_use]
+    pub fn new(hashes: &'a ContentHashes) -> Self {
+        Self { hashes, adapted: RefCell::default() }
+    }
+}
+
+impl NodeFiles for FilesOfNode<'_> {
     fn fingerprint(&self, path: &str) -> Fingerprint {
         fingerprint(&os_path(path))
     }
 
     fn content(&self, found: &OutsideFact, is_installed: bool) -> Option<ContentId> {
-        self.of(&os_path(&found.path), &found.fingerprint, is_installed)
+        self.hashes.of(&os_path(&found.path), &found.fingerprint, is_installed)
     }
+
+    fn version(&self, directory: &str, package: &str) -> Option<String> {
+        let names =
+            os_path(directory).read_dir().ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let version =
+            |name: String| Some(name.strip_prefix(package)?.strip_prefix('-')?.strip_suffix(".dist-info")?.to_owned());
+        // An interrupted installation leaves two.
+        let [version] = Vec::from_iter(names.filter_map(version)).try_into().ok()?;
+        Some(version)
+    }
+
+    fn is_adapted_by_conda(&self, prefix: &str, name: &str) -> bool {
+        self.adapted.borrow_mut().entry(prefix.to_owned()).or_insert_with(|| adapted_by_conda(prefix)).contains(name)
+    }
+}
+
+/// A record that cannot be read adds nothing, so its files count by their content.
+fn adapted_by_conda(prefix: &str) -> HashSet<String> {
+    let mut adapted = HashSet::new();
+    for entry in os_path(prefix).join("conda-meta").read_dir().into_iter().flatten().flatten() {
+        let bytes = if entry.path().is_file() { std::fs::read(entry.path()).unwrap_or_default() } else { Vec::new() };
+        let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let files = record["paths_data"]["paths"].as_array().into_iter().flatten();
+        let with_prefix = files.filter(|file| file["prefix_placeholder"].is_string() || file["file_mode"].is_string());
+        adapted.extend(with_prefix.filter_map(|file| Some(file["_path"].as_str()?.to_owned())));
+    }
+    adapted
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use proto::model::blob::path_text;
+use proto::reuse::python::is_package_name;
 use proto::reuse::trace::Fingerprint;
 
 /// The fingerprint of `path` itself, also if it is a link.
@@ -49,11 +50,12 @@ pub(crate) fn of_metadata(path: &Path, meta: &Metadata) -> Fingerprint {
 
 /// The sum of the hashes of the entries, so that a large directory needs no memory for sorting.
 pub(crate) fn listing(directory: &Path) -> Fingerprint {
+    let has_packages = directory.as_os_str().as_bytes().ends_with(b"-packages");
     let add = |sum: u128, entry: io::Result<fs::DirEntry>| -> io::Result<u128> {
         let entry = entry?;
         let name = entry.file_name();
         let kind = entry.file_type()?;
-        if name == "__pycache__" {
+        if name == "__pycache__" || (has_packages && !is_package_name(&name.to_string_lossy())) {
             return Ok(sum);
         }
         let mut hasher = blake3::Hasher::new();

@@ -1,125 +1,64 @@
-//! What is known about some programs beyond their calls: Python's importer and make use only a part of a listing, and
-//! `mkdir -p` works whether or not its directory exists.
+//! What is known about some programs beyond their calls, and what the kernel does to start one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use proto::reuse::make::MakeUse;
-use proto::reuse::observation::{Aspect, Observation};
-use proto::reuse::trace::TraceEvent;
-
-use crate::recorder::{FoundPath, Recorder};
+use crate::recorder::FoundPath;
 use crate::sys::Tid;
 
-/// A process gives a hint by looking for this path, followed by the name of the hint and an absolute path. The sender
-/// is `node/sdk/_fnode_trace.py`.
-const HINT_START: &[u8] = b"/proc/self/fnode-trace/";
-/// The names for which `importlib.metadata` and `pkg_resources` list a directory.
-const OF_PACKAGES: [&str; 5] = ["*.dist-info", "*.egg", "*.egg-info", "*.egg-link", "EGG-INFO"];
-const MAKEFILES_MAX: usize = 16 << 20;
-/// make reads files below these paths for its messages.
-const NO_MAKEFILES: [&str; 6] = ["/etc", "/proc", "/sys", "/usr/lib/locale", "/usr/share/locale", "/dev/null"];
+/// Shells, make, and the tools that scripts use to move files.
+const COMPARING: &str = "bash chmod cp dash git gmake ln make mkdir mv readlink realpath rm sh test touch zsh [";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum KnownProgram {
-    Make,
-    /// `mkdir -p`
+    /// It says which times it uses.
+    Python,
+    /// `mkdir -p` works whether or not its directory exists.
     EnsuresDirectories,
+    /// It prints the time of a file, also of one that it opens.
+    PrintsTimes,
+    /// It can compare two times, and never shows one.
+    ComparesTimes,
+    /// `ls` without options.
+    ListsNames,
+    /// The service through which all data of a run goes to W&B, and its monitor of the machine.
+    Tracker,
+    #[default]
     Other,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hint {
-    /// The next listing is that of an importer, which also looks for each module by its path.
-    ImporterLists,
-    /// The same for the listings of this directory so far.
-    ImporterListed,
-    EnsuresDirectory,
-    /// The same for all directories of the path.
-    EnsuresPath,
-}
-
-/// The listings of the job's directories. They are written at the end, because they may turn out to count in part.
-#[derive(Default)]
-pub(crate) struct Listings {
-    /// For each directory, the numbers of the threads that have listed it.
-    pub(crate) whole: BTreeMap<String, BTreeSet<u64>>,
-    pub(crate) by_importer: BTreeSet<String>,
-    pub(crate) make: MakeUse,
-    makefiles: BTreeSet<(PathBuf, i64, i64)>,
-}
-
-impl Hint {
-    pub(crate) fn parse(path: &[u8]) -> Option<(Self, &[u8])> {
-        let rest = path.strip_prefix(HINT_START)?;
-        let (name, path) = rest.split_at(rest.iter().position(|&byte| byte == b'/')?);
-        let hint = match name {
-            b"lists" => Self::ImporterLists,
-            b"listed" => Self::ImporterListed,
-            b"directory" => Self::EnsuresDirectory,
-            b"path" => Self::EnsuresPath,
-            _ => return None,
-        };
-        Some((hint, path))
-    }
-}
-
-impl Listings {
-    /// Finds out what a thread runs. The arguments of make count as a makefile.
-    pub(crate) fn identify(&mut self, tid: Tid) -> KnownProgram {
-        let line = fs::read(format!("/proc/{tid}/cmdline")).unwrap_or_default();
-        let line = String::from_utf8_lossy(&line);
-        let mut words = line.split('\0');
-        match words.next().and_then(|path| path.rsplit('/').next()) {
-            Some("make" | "gmake") => {
-                self.make.is_unclear |= words.clone().any(|word| ["-", "-f-", "-e", "-E"].contains(&word));
-                let text = Vec::from_iter(words).join("\n");
-                if !self.make.texts.contains(&text) {
-                    self.make.texts.push(text);
-                }
-                KnownProgram::Make
+impl KnownProgram {
+    /// `path` is that of the program which the thread runs.
+    pub(crate) fn of(tid: Tid, path: &Path) -> Self {
+        match path.file_name().and_then(OsStr::to_str).unwrap_or_default() {
+            "mkdir" if matches!(&options(tid)[..], [only] if only == "-p" || only == "--parents") => {
+                Self::EnsuresDirectories
             }
-            Some("mkdir") => {
-                let options: Vec<_> = words.filter(|word| word.starts_with('-') && *word != "--").collect();
-                let is_quiet = matches!(options[..], ["-p" | "--parents"]);
-                if is_quiet { KnownProgram::EnsuresDirectories } else { KnownProgram::Other }
-            }
-            _ => KnownProgram::Other,
+            "ls" if options(tid).is_empty() => Self::ListsNames,
+            name if COMPARING.split(' ').any(|known| known == name) => Self::ComparesTimes,
+            "date" | "stat" => Self::PrintsTimes,
+            "wandb-core" | "wandb-symon" => Self::Tracker,
+            name if name.starts_with("python") => Self::Python,
+            _ => Self::Other,
         }
     }
+}
 
-    /// make is about to read this file.
-    pub(crate) fn add_makefile(&mut self, place: &FoundPath) {
-        let Some(meta) = place.meta.as_ref().filter(|meta| !meta.is_dir()) else { return };
-        if NO_MAKEFILES.iter().any(|dir| place.path.starts_with(dir))
-            || !self.makefiles.insert((place.path.clone(), meta.ctime(), meta.ctime_nsec()))
-        {
-            return;
-        }
-        let room = MAKEFILES_MAX.saturating_sub(self.make.texts.iter().map(String::len).sum());
-        let bytes = (meta.is_file() && meta.len() < room as u64).then(|| fs::read(&place.path).ok()).flatten();
-        match bytes {
-            // It is a library.
-            Some(bytes) if bytes.contains(&0) => {}
-            Some(bytes) => self.make.texts.push(String::from_utf8_lossy(&bytes).into_owned()),
-            None => self.make.is_unclear = true,
-        }
-    }
+fn options(tid: Tid) -> Vec<String> {
+    let line = fs::read(format!("/proc/{tid}/cmdline")).unwrap_or_default();
+    let options = line.split(|&byte| byte == 0).filter(|word| word.starts_with(b"-") && *word != b"--");
+    options.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+}
 
-    pub(crate) fn finish(&self, recorder: &mut Recorder) {
-        let whole = self.whole.iter().filter(|(_, threads)| !threads.is_empty());
-        let of_packages = Aspect::Names(OF_PACKAGES.map(str::to_owned).to_vec());
-        let all = whole
-            .map(|(path, _)| Observation::listing(path))
-            .chain(self.by_importer.iter().map(|path| Observation::new(of_packages.clone(), path)))
-            .chain(self.make.observations());
-        all.for_each(|observation| recorder.write(&TraceEvent::Inside(observation)));
-    }
+/// Empty if the thread is gone.
+pub(crate) fn executable(tid: Tid) -> PathBuf {
+    fs::read_link(format!("/proc/{tid}/exe")).unwrap_or_default()
 }
 
 /// The program that a shell with this `PATH` starts for `name`.
@@ -137,14 +76,25 @@ pub(crate) fn interpreter(script: &FoundPath) -> Option<Vec<u8>> {
     line.split(|byte| b" \t\n".contains(byte)).next().filter(|path| !path.is_empty()).map(<[u8]>::to_vec)
 }
 
+/// The files that a thread has mapped, each with its addresses.
+fn mappings(tid: Tid) -> Vec<(Range<u64>, PathBuf)> {
+    let maps = fs::read(format!("/proc/{tid}/maps")).unwrap_or_default();
+    let mapping = |line: &[u8]| {
+        let (fields, path) = line.split_at(line.iter().position(|&byte| byte == b'/')?);
+        let (first, end) = str::from_utf8(fields).ok()?.split(' ').next()?.split_once('-')?;
+        let addresses = u64::from_str_radix(first, 16).ok()?..u64::from_str_radix(end, 16).ok()?;
+        Some((addresses, Path::new(OsStr::from_bytes(path)).to_owned()))
+    };
+    maps.split(|&byte| byte == b'\n').filter_map(mapping).collect()
+}
+
 /// The files that the kernel has mapped for a new program. One of them is its dynamic loader.
 pub(crate) fn mapped_files(tid: Tid) -> BTreeSet<PathBuf> {
-    let maps = fs::read(format!("/proc/{tid}/maps")).unwrap_or_default();
-    let path = |line: &[u8]| {
-        let start = line.iter().position(|&byte| byte == b'/')?;
-        Some(Path::new(std::ffi::OsStr::from_bytes(&line[start..])).to_owned())
-    };
-    maps.split(|&byte| byte == b'\n').filter_map(path).collect()
+    mappings(tid).into_iter().map(|(_, path)| path).collect()
+}
+
+pub(crate) fn mapped_at(tid: Tid, address: u64) -> Option<PathBuf> {
+    mappings(tid).into_iter().find(|(addresses, _)| addresses.contains(&address)).map(|(_, path)| path)
 }
 
 /// Whether a program would get other rights than this process has. A traced one does not.

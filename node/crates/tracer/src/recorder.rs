@@ -18,14 +18,13 @@ use proto::reuse::trace::{Fingerprint, OutsideFact, TraceEvent};
 use proto::reuse::zones::{Zone, Zones};
 
 use crate::calls::FileAccess;
-use crate::fingerprint::{fingerprint, listing, of_metadata, with_time};
+use crate::fingerprint::{fingerprint, listing, of_metadata};
 use crate::programs::first_on_path;
 
 /// A longer trace stops recording, and its job goes on.
 const PATHS_MAX: usize = 5_000_000;
 const CHANGED_MAX: usize = 200_000;
 const PROBED_MAX: usize = 10_000;
-const TIMED_MAX: usize = 100_000;
 /// After this many equal answers about a path, a job is taken to wait for it.
 const WAITING_PROBES: u64 = 3;
 
@@ -37,7 +36,6 @@ enum Mark {
     Ensured,
     Kind,
     Content,
-    Time,
     Examined,
     Overwritten,
     Directory,
@@ -48,6 +46,7 @@ enum Mark {
     /// The job has made it under a unique name in a temporary directory.
     Scratch,
     Started,
+    Executed,
 }
 
 /// A path without links, as a job has found it.
@@ -61,6 +60,8 @@ pub(crate) struct FoundPath {
     pub(crate) zone: Zone,
     /// The path as a text. Inside of the job's directory, it is that in a manifest.
     pub(crate) text: String,
+    /// What the job has found instead, if somebody has changed the path before the tracer looked.
+    pub(crate) outdated: Option<Fingerprint>,
 }
 
 impl FoundPath {
@@ -78,12 +79,13 @@ impl FoundPath {
     }
 
     fn fingerprint(&self) -> Fingerprint {
-        self.meta.as_ref().map_or_else(|| fingerprint(&self.path), |meta| of_metadata(&self.path, meta))
+        let now = || self.meta.as_ref().map_or_else(|| fingerprint(&self.path), |meta| of_metadata(&self.path, meta));
+        self.outdated.clone().unwrap_or_else(now)
     }
 }
 
 pub(crate) struct Recorder {
-    /// `None` when the trace has ended.
+    /// `None` after an error.
     file: Option<BufWriter<File>>,
     pub(crate) zones: Zones,
     owner: JobOwner,
@@ -94,11 +96,10 @@ pub(crate) struct Recorder {
     changed: HashMap<PathBuf, Fingerprint>,
     /// The paths outside that the job has only looked at, and how often it has got that answer.
     probed: BTreeMap<String, (Fingerprint, u64)>,
-    /// The times of the examined paths outside whose other facts have none.
-    timed: Vec<OutsideFact>,
     /// The ensured directories of the job, and whether each was there before.
     ensured: Vec<(PathBuf, bool)>,
     has_doubt: bool,
+    has_ended: bool,
 }
 
 impl Recorder {
@@ -108,18 +109,34 @@ impl Recorder {
             file,
             zones,
             owner,
-            timed: Vec::new(),
             marks: HashMap::new(),
             hasher: RandomState::new(),
             changed: HashMap::new(),
             probed: BTreeMap::new(),
             ensured: Vec::new(),
             has_doubt: false,
+            has_ended: false,
         }
     }
 
     pub(crate) fn is_recording(&self) -> bool {
-        self.file.is_some() && self.marks.len() < PATHS_MAX
+        self.file.is_some() && !self.has_ended && self.marks.len() < PATHS_MAX
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// A call after the end of the trace may still change the result.
+    pub(crate) fn on_call(&mut self) {
+        if self.has_ended && !self.has_doubt {
+            self.doubt("has a process that went on after its command".to_owned());
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        self.file = self.file.take().and_then(|mut file| file.flush().is_ok().then_some(file));
     }
 
     /// After an error, the trace lacks its end. The node reports that.
@@ -129,13 +146,14 @@ impl Recorder {
         self.file = self.file.take().and_then(|mut file| file.write_all(&bytes).is_ok().then_some(file));
     }
 
-    /// Writes the last event. Returns whether the trace is on the disk.
-    pub(crate) fn close(&mut self, last: &TraceEvent) -> bool {
+    /// Writes the last event.
+    pub(crate) fn close(&mut self, last: &TraceEvent) {
         if self.marks.len() >= PATHS_MAX {
             self.doubt(format!("has used more than {PATHS_MAX} paths"));
         }
         self.write(last);
-        self.file.take().is_some_and(|mut file| file.flush().is_ok())
+        self.flush();
+        self.has_ended = true;
     }
 
     pub(crate) fn doubt(&mut self, why: String) {
@@ -151,7 +169,7 @@ impl Recorder {
         let text = if zone == Zone::Inside { rest.to_owned() } else { whole };
         let is_settled =
             is_below_settled || (!matches!(zone, Zone::System | Zone::Ignored) && self.has(&text, Mark::Settled));
-        FoundPath { path, meta, is_settled, zone, text }
+        FoundPath { path, meta, is_settled, zone, text, outdated: None }
     }
 
     fn has(&self, path: &str, mark: Mark) -> bool {
@@ -165,11 +183,10 @@ impl Recorder {
     }
 
     /// Writes an observation about the job's directory.
-    pub(crate) fn observe(&mut self, aspect: Aspect, path: &str) {
+    fn observe(&mut self, aspect: Aspect, path: &str) {
         let mark = match aspect {
             Aspect::Kind => Mark::Kind,
-            Aspect::Content | Aspect::OwnResult(_) => Mark::Content,
-            Aspect::Time | Aspect::Product => Mark::Time,
+            Aspect::Content | Aspect::OwnResult(_) | Aspect::Time | Aspect::Product | Aspect::Stamp => Mark::Content,
             Aspect::Overwritten => Mark::Overwritten,
             Aspect::Directory => Mark::Directory,
             Aspect::Names(_) => Mark::Listed,
@@ -206,11 +223,6 @@ impl Recorder {
     /// Otherwise its first state counts after all.
     pub(crate) fn finish(&mut self) {
         self.write_probed();
-        for fact in std::mem::take(&mut self.timed) {
-            let is_listed = self.has(fact.path.rsplit_once('/').map_or("", |(parent, _)| parent), Mark::Listed);
-            let is_passed_over = is_listed && !self.has(&fact.path, Mark::Opened);
-            self.write(&TraceEvent::Timed { fact, is_passed_over });
-        }
         for (path, was_there) in std::mem::take(&mut self.ensured) {
             if !path.is_dir() || (was_there && !self.has_result(&path)) {
                 let relative = self.zones.of(&path_text(&path)).1.to_owned();
@@ -233,8 +245,7 @@ impl Recorder {
         match place.zone {
             _ if place.is_settled => {}
             Zone::Inside => self.note_inside(place, &place.text, access),
-            Zone::Data | Zone::Temporary => self.note_outside(place, &place.text, place.zone, access),
-            Zone::Derived | Zone::Packages | Zone::Programs => self.note_file(place, access),
+            Zone::Data | Zone::Temporary | Zone::Packages => self.note_outside(place, &place.text, place.zone, access),
             Zone::System | Zone::Ignored => {}
         }
     }
@@ -254,37 +265,32 @@ impl Recorder {
         }
     }
 
-    /// For a zone in which only files count. One that the job has missed or replaced at first is its own.
-    fn note_file(&mut self, place: &FoundPath, access: FileAccess) {
-        if !self.mark(&place.text, Mark::Content) || matches!(access, FileAccess::Overwrite | FileAccess::Remove) {
-            return;
-        }
-        let Some(meta) = &place.meta else { return };
-        let (zone, name) = self.zones.of(&place.text);
-        let name = name.to_owned();
-        let fact = OutsideFact { path: place.text.clone(), fingerprint: of_metadata(&place.path, meta) };
-        if zone.counts_file(&name, &fact.fingerprint) {
-            self.write(&if zone == Zone::Derived {
-                TraceEvent::Outside(fact)
-            } else {
-                TraceEvent::Installed(fact, name)
-            });
-        }
+    /// Whether the facts about a path would miss a change of its time. Those of shared data have its times already.
+    pub(crate) fn lacks_time(&self, place: &FoundPath) -> bool {
+        let path = &place.text;
+        let lacks = match place.zone {
+            _ if place.is_settled || place.is_link() => false,
+            Zone::Inside => !path.is_empty(),
+            Zone::Data | Zone::Temporary if place.is_directory() => !self.zones.is_on_the_way(path),
+            Zone::Data | Zone::Temporary => self.owner.root_of(path).is_some(),
+            Zone::Packages | Zone::System | Zone::Ignored => false,
+        };
+        lacks && !self.has(path, Mark::Ensured) && !self.changed.contains_key(&place.path)
     }
 
-    /// The fingerprint of shared data has its times already. Those of a directory and of a personal file have none.
-    fn note_time(&mut self, place: &FoundPath, path: &str) {
-        let Some(meta) = place.meta.as_ref().filter(|_| !self.changed.contains_key(&place.path)) else { return };
-        let lacks_time = meta.is_dir() || (meta.is_file() && self.owner.root_of(path).is_some());
-        if !lacks_time || !self.mark(path, Mark::Examined) {
-            return;
-        }
-        let fact = OutsideFact { path: path.to_owned(), fingerprint: with_time(&place.path, meta) };
-        if self.timed.len() < TIMED_MAX {
-            self.timed.push(fact);
-        } else {
-            self.write(&TraceEvent::Timed { fact, is_passed_over: true });
-        }
+    /// Whether the job has listed the directory of a path outside, and has not opened the path.
+    pub(crate) fn has_passed_over(&self, path: &str) -> bool {
+        self.has(path.rsplit_once('/').map_or("", |(parent, _)| parent), Mark::Listed) && !self.has(path, Mark::Opened)
+    }
+
+    /// A shell examines a program outside before it starts it.
+    pub(crate) fn has_executed(&self, path: &str) -> bool {
+        self.has(path, Mark::Executed)
+    }
+
+    /// Whether a program belongs neither to the system nor to a Python.
+    pub(crate) fn is_own(&self, program: &Path) -> bool {
+        matches!(self.zones.of(&path_text(program)).0, Zone::Inside | Zone::Data | Zone::Temporary)
     }
 
     fn note_inside(&mut self, place: &FoundPath, path: &str, access: FileAccess) {
@@ -317,16 +323,18 @@ impl Recorder {
     }
 
     fn note_outside(&mut self, place: &FoundPath, path: &str, zone: Zone, access: FileAccess) {
-        let is_new_scratch = zone == Zone::Temporary && place.meta.is_none();
+        // Whether it can be removed or replaced depends on its entries.
+        if matches!(access, FileAccess::Remove | FileAccess::ReplaceDirectory) && place.is_directory() {
+            self.note_outside(place, path, zone, FileAccess::List);
+        }
         let may_be_directory = place.meta.is_none() || place.is_directory();
         let is_input = match access {
             FileAccess::Modify | FileAccess::Append | FileAccess::Overwrite => false,
-            FileAccess::Create | FileAccess::MakeDirectory if is_new_scratch => false,
             FileAccess::List | FileAccess::MoveAway => true,
             _ => !(self.has(path, Mark::Ensured) || (may_be_directory && self.zones.is_on_the_way(path))),
         };
         match access {
-            FileAccess::Examine if is_input => self.note_time(place, path),
+            FileAccess::Execute => drop(self.mark(path, Mark::Executed)),
             FileAccess::Read | FileAccess::List => drop(self.mark(path, Mark::Opened)),
             _ => {}
         }
@@ -337,6 +345,7 @@ impl Recorder {
             _ => Mark::Kind,
         };
         if is_input
+            && zone != Zone::Packages
             && matches!(access, FileAccess::Exists | FileAccess::Examine)
             && !self.changed.contains_key(&place.path)
         {
@@ -345,7 +354,9 @@ impl Recorder {
         if let Some((fingerprint, _)) = self.probed.remove(path) {
             self.write(&TraceEvent::Outside(OutsideFact { path: path.to_owned(), fingerprint }));
         }
-        if !is_input || !self.mark(path, mark) {
+        // A path that changes while the job runs matches no later state.
+        let is_new = is_input && (self.mark(path, mark) || place.outdated == Some(Fingerprint::Unknown));
+        if !is_new {
             return;
         }
         let fingerprint = match (self.changed.get(&place.path), access, place.fingerprint()) {
@@ -390,7 +401,7 @@ impl Recorder {
             FileAccess::Exists | FileAccess::Examine | FileAccess::Read | FileAccess::Execute | FileAccess::List => {
                 false
             }
-            _ if zone == Zone::Data => true,
+            _ if matches!(zone, Zone::Data | Zone::Packages) => true,
             _ if zone == Zone::Temporary => !self.is_in_scratch(&place.path),
             _ if place.is_settled || matches!(zone, Zone::System | Zone::Ignored) => false,
             FileAccess::Modify | FileAccess::Append | FileAccess::Update => false,
@@ -420,7 +431,7 @@ impl Recorder {
             _ if !is_partial => {
                 self.mark(&path, Mark::Settled);
             }
-            Zone::Inside | Zone::Derived | Zone::Packages | Zone::Programs => {}
+            Zone::Inside => {}
             _ if self.changed.len() >= CHANGED_MAX => self.doubt("has changed too many files outside".to_owned()),
             _ => {
                 let first = place.meta.as_ref().map_or(Fingerprint::Absent, |meta| of_metadata(&place.path, meta));
@@ -429,17 +440,22 @@ impl Recorder {
         }
         if zone == Zone::Temporary && !is_partial && has_unique_name(&place.path, access) {
             self.mark(&path, Mark::Scratch);
-        } else if matches!(zone, Zone::Data | Zone::Temporary)
+        } else if matches!(zone, Zone::Data | Zone::Temporary | Zone::Packages)
             && !self.zones.is_on_the_way(&path)
             && self.mark(&path, Mark::Written)
         {
-            self.write(&if access == FileAccess::Append {
+            self.write(&if access == FileAccess::Append && !place.is_settled && !is_lock(place) {
                 TraceEvent::Appended(path)
             } else {
                 TraceEvent::Wrote(path)
             });
         }
     }
+}
+
+/// `flock` opens its file for appending, and leaves it empty.
+fn is_lock(place: &FoundPath) -> bool {
+    place.text.ends_with(".lock")
 }
 
 /// `mkstemp` insists on a new file, and `mkdtemp` makes a private directory. Another job can find and replace all else

@@ -14,7 +14,7 @@ use proto::reuse::records;
 use proto::reuse::trace::{TRACE_VARIABLE, TraceEvent};
 use rustix::process::{PTracer, Pid, set_ptracer};
 
-use crate::{calls, sys};
+use crate::{filter, preloading, sys};
 
 /// The internal command of the tracer itself.
 pub const FOLLOW_COMMAND: &str = "tracer";
@@ -27,18 +27,19 @@ pub fn start_main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let mut args = args.filter_map(|arg| CString::new(arg.into_vec()).ok());
     let programs: Vec<CString> = args.by_ref().take_while(|arg| arg.as_c_str() != c"--").collect();
     let arguments: Vec<CString> = args.collect();
-    if let Err(error) = begin_tracing() {
-        report(&TraceEvent::Doubt(format!("ran on a node that cannot trace it ({error})")));
-    }
+    let tracer = begin_tracing()
+        .inspect_err(|error| report(&TraceEvent::Doubt(format!("ran on a node that cannot trace it ({error})"))));
+    let variables = preloading::variables(tracer.ok());
     let is_final = |error: &io::Error| !matches!(error.raw_os_error(), Some(libc::EACCES | libc::ENOENT));
-    let error = programs.iter().map(|program| sys::execute(program, &arguments)).find(is_final);
+    let error = programs.iter().map(|program| sys::execute(program, &arguments, &variables)).find(is_final);
     // The runner explains this failure when it starts the program itself.
     let cause = error.map(|error| format!(" ({error})")).unwrap_or_default();
     report(&TraceEvent::Untraceable(format!("could not be started{cause}")));
     ExitCode::from(NOT_EXECUTED)
 }
 
-fn begin_tracing() -> io::Result<()> {
+/// Returns the tracer, and its descriptors for preloading.
+fn begin_tracing() -> io::Result<(i32, [i32; 2])> {
     let system = rustix::system::uname();
     let release = system.release().to_string_lossy();
     let version: Vec<u32> = release.split(['.', '-']).take(2).filter_map(|part| part.parse().ok()).collect();
@@ -51,8 +52,11 @@ fn begin_tracing() -> io::Result<()> {
     command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
     sys::detach(&mut command).status()?;
     drop(command);
+    let tracer = read_number(&mut own)?;
+    let descriptors = [read_number(&mut own)?, read_number(&mut own)?];
+    let filter = filter::rules(Some(read_number(&mut own)?.cast_unsigned()).filter(|&distance| distance != 0));
     // Yama only lets a process trace its descendants, or those that name it. Without Yama, that call fails.
-    if let Some(tracer) = Pid::from_raw(read_number(&mut own)?) {
+    if let Some(tracer) = Pid::from_raw(tracer) {
         set_ptracer(PTracer::ProcessID(tracer))
             .or_else(|it| (it == rustix::io::Errno::INVAL).then_some(()).ok_or(it))?;
     }
@@ -61,11 +65,11 @@ fn begin_tracing() -> io::Result<()> {
         0 => {}
         errno => return Err(io::Error::other(format!("ptrace: {}", io::Error::from_raw_os_error(errno)))),
     }
-    let filter = calls::filter();
     sys::install_filter(&filter).or_else(|_| {
         rustix::thread::set_no_new_privs(true)?;
         sys::install_filter(&filter)
-    })
+    })?;
+    Ok((tracer, descriptors))
 }
 
 fn read_number(from: &mut UnixStream) -> io::Result<i32> {

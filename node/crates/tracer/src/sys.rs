@@ -3,9 +3,13 @@
 #![expect(unsafe_code, reason = "ptrace, seccomp and the memory of other processes have no safe interface")]
 
 use std::ffi::{CString, c_int, c_uint};
+use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+
+use preload::slots::RecordSlots;
+use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 /// The id of a thread.
 pub(crate) type Tid = libc::pid_t;
@@ -28,7 +32,8 @@ const PTRACE_GET_SYSCALL_INFO: c_uint = 0x420e;
 pub(crate) struct CallInfo {
     _operation: u32,
     pub(crate) architecture: u32,
-    _pointers: [u64; 2],
+    pub(crate) instruction: u64,
+    pub(crate) stack: u64,
     pub(crate) number: i64,
     pub(crate) arguments: [u64; 6],
     _data: u64,
@@ -127,8 +132,9 @@ fn wait(kind: libc::idtype_t, tid: Tid, flags: c_int) -> io::Result<(Tid, Thread
 }
 
 /// Waits for the next change of any thread. The parent of a process learns of its end only after [`take_change`].
-pub(crate) fn peek_change() -> io::Result<(Tid, ThreadChange)> {
-    wait(libc::P_ALL, 0, libc::WNOWAIT)
+/// Unless it `blocks`, the id is 0 if there is none yet.
+pub(crate) fn peek_change(blocks: bool) -> io::Result<(Tid, ThreadChange)> {
+    wait(libc::P_ALL, 0, libc::WNOWAIT | if blocks { 0 } else { libc::WNOHANG })
 }
 
 /// `may_end` is false for a stop. A thread that was killed meanwhile then keeps its end for the next look.
@@ -174,6 +180,27 @@ pub(crate) fn install_filter(rules: &[libc::sock_filter]) -> io::Result<()> {
     Ok(())
 }
 
+/// Calls the function of the C library, and not the system call of that name.
+pub(crate) fn fstat_of_libc(descriptor: c_int) -> io::Result<()> {
+    let mut found = std::mem::MaybeUninit::<libc::stat>::uninit();
+    // SAFETY: it writes one `struct stat`.
+    checked(unsafe { libc::fstat(descriptor, found.as_mut_ptr()) }.into()).map(drop)
+}
+
+/// `memory` must have the size of the slots, for good.
+pub(crate) fn map_slots(memory: &File) -> io::Result<&'static RecordSlots> {
+    let (size, rights) = (size_of::<RecordSlots>(), ProtFlags::READ | ProtFlags::WRITE);
+    // SAFETY: the mapping is new and stays, and all bytes make valid slots.
+    Ok(unsafe { &*mmap(std::ptr::null_mut(), size, rights, MapFlags::SHARED, memory, 0)?.cast() })
+}
+
+/// Fails if this process may not load the file as a library.
+pub(crate) fn check_executable(path: &str) -> io::Result<()> {
+    let (size, rights) = (PAGE as usize, ProtFlags::READ | ProtFlags::EXEC);
+    // SAFETY: the mapping is new, and nothing uses it.
+    unsafe { Ok(munmap(mmap(std::ptr::null_mut(), size, rights, MapFlags::PRIVATE, File::open(path)?, 0)?, size)?) }
+}
+
 /// Lets the program run as an orphan in its own session, without signals. The job then neither waits for it nor stops
 /// it with a signal to its group.
 pub(crate) fn detach(command: &mut Command) -> &mut Command {
@@ -193,13 +220,14 @@ pub(crate) fn detach(command: &mut Command) -> &mut Command {
 }
 
 /// Returns only if it fails. Unlike std, it does not hand a file without `#!` to the shell.
-pub(crate) fn execute(program: &CString, arguments: &[CString]) -> io::Error {
-    let pointers: Vec<_> = arguments.iter().map(|it| it.as_ptr()).chain([std::ptr::null()]).collect();
-    // SAFETY: the strings outlive the call, and the list ends with a null pointer.
+pub(crate) fn execute(program: &CString, arguments: &[CString], variables: &[CString]) -> io::Error {
+    let pointers = |all: &[CString]| Vec::from_iter(all.iter().map(|it| it.as_ptr()).chain([std::ptr::null()]));
+    let (arguments, variables) = (pointers(arguments), pointers(variables));
+    // SAFETY: the strings outlive the call, and the lists end with a null pointer.
     unsafe {
         // Rust ignores this signal, and a program would inherit that.
         libc::signal(libc::SIGPIPE, libc::SIG_DFL);
-        libc::execv(program.as_ptr(), pointers.as_ptr());
+        libc::execve(program.as_ptr(), arguments.as_ptr(), variables.as_ptr());
     }
     io::Error::last_os_error()
 }

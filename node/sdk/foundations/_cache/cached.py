@@ -201,7 +201,7 @@ class Cached:
     ) -> Tuple[Outcome, bool]:
         """Calls the function and stores the result. Returns the outcome, and whether it was stored."""
         start = time.perf_counter()
-        trace = Trace(recorder.key, self._keys.project)
+        trace = Trace(recorder.key, self._keys.project, self._ttl)
         try:
             with trace:
                 trace.native.variables = LocalVariables()
@@ -282,8 +282,9 @@ def cache(
     A result is used again if everything that the call has read is unchanged: the code of the function and of the
     project functions that it uses, the arguments by content, files, environment variables, packages, seeded random
     generators, and the minor version of Python. Comments, formatting, type hints, the location of the project and the
-    user do not count. The cache cannot see whether a database, a web service or the clock would give another answer:
-    use `ttl` for these. `docs/concepts/cache.md` in the repository has the details.
+    user do not count. A call that uses the network is stored only with `ttl`. The cache cannot see the clock, or the
+    connections of compiled code and of other programs: use `ttl` for these, too. `docs/concepts/cache.md` in the
+    repository has the details.
 
     After a cache hit, the program continues as after a computation. Files that the call has written are written again,
     and globals and arguments that it has changed are changed again.

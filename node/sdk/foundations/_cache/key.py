@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     Part = Tuple[str, str, str]
 
 # Part of each key. Change it if equal calls get other keys than before, or if different calls got equal keys.
-_KEY_FORMAT = b"fnode-key-8"
+_KEY_FORMAT = b"fnode-key-9"
 # With -O, Python ignores `assert`, and with -OO it also removes docstrings.
 _PYTHON = "{} {}.{}{}".format(sys.implementation.name, *sys.version_info[:2], " -O" * sys.flags.optimize)
 _CODE_TYPES = (type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType)

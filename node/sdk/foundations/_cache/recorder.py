@@ -23,6 +23,7 @@ from .tracing import (
     argument_places,
     executed_code,
     native_reads,
+    network,
     package_imports,
     random_generators,
     services,
@@ -222,6 +223,9 @@ class CallRecorder:
         inspected = trace.found_services - {name for _, name, _ in trace.service_responses}
         if (ASKS_NODE in trace.flags or inspected) and self._ttl is None:
             trace.refuse("it sends a request to the node. Set ttl= to say how long the answer is valid.")
+        server = network.first_server(trace)
+        if server:
+            trace.refuse(f"it uses the network ({server}). Set ttl= to say how long the answer is valid.")
         project = self._project
         inputs = self._argument_files(trace)
         versions.add_hub_revisions(trace, self.key)

@@ -57,6 +57,7 @@ KINDS = {
     "preemptible": "flag",
     "after": "repeated",
     "cache": "flag",
+    "cache_ttl": "duration",
     "no_trace": "flag",
     "checkpoint": "single",
     "resume_args": "single",

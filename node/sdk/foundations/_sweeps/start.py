@@ -103,8 +103,8 @@ def sweep(
     :param reuse: whether one process may run many trials of a function, one after another. This is for trials that
         take milliseconds. They share the state of installed packages, and they do not use the cache.
     :param cache: for a command, as ``fnode submit --cache``.
-        Otherwise, whether a function gets the result of an identical earlier trial. By default it does, unless the
-        trials take less than half a second. With a scheduler it never does.
+        Otherwise, whether a function gets the result of an identical earlier trial. By default, and with a
+        scheduler, it does not.
     :param dry_run: only check the target and the search, print the number of trials and some samples, and return the
         parameters of up to 1,000 trials.
     :param options: every other option of ``fnode submit``, as for `submit`: ``checkpoint="outputs"``, ``dataset="images"``.

@@ -6,7 +6,6 @@ import json
 import os
 import random
 import sys
-from time import perf_counter
 
 from .. import _console
 from .._functions import rebuild, script
@@ -15,7 +14,6 @@ from .._process.end import begin_submitted_job, finish_submitted_job
 from .._tracking.parameters import load_parameters, log_params
 from . import reports, shipping
 from .after_import import after_import
-from .durations import Durations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,7 +35,7 @@ class Target:
     :param function: a function or a stage.
     :param style: how it gets the parameters: ``keywords``, ``dict``, ``nothing`` or ``stage``.
     :param has_result: whether its result is the objective.
-    :param uses_cache: None if only long trials use it.
+    :param uses_cache: whether a trial may take the result of an identical one.
     :param generator: the function that returns the generator of an adaptive search.
     """
 
@@ -114,20 +112,12 @@ def label_text(label: Any) -> str:
 def _call(target: Target, params: Dict[str, Any], seed: int) -> Any:
     args = (params,) if target.style == "dict" else ()
     kwargs = params if target.style == "keywords" else {}
-    if target.uses_cache is False or script.is_repetition:
+    if not target.uses_cache or script.is_repetition:
         return target.function(*args, **kwargs)
-    durations = Durations()
-    if target.uses_cache or not durations.are_short():
-        from .trial_cache import call
+    from .trial_cache import call
 
-        # The function can also read its parameters from their file or from wandb, so they always count.
-        result, seconds = call(target.function, args, kwargs, (seed, reports.objective_name(), params))
-    else:
-        started = perf_counter()
-        result = target.function(*args, **kwargs)
-        seconds = perf_counter() - started
-    durations.add(seconds)
-    return result
+    # The function can also read its parameters from their file or from wandb, so they always count.
+    return call(target.function, args, kwargs, (seed, reports.objective_name(), params))
 
 
 def _run_stages(last: Any, params: Dict[str, Any], plain: Dict[str, Any]) -> Any:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from time import perf_counter
 
 from .. import _console
 from .._cache.cached import Cached
@@ -25,16 +24,14 @@ _UNREPEATABLE_LINES = (ARTIFACT, "s", "M", "b")
 _IDENTITY_VARIABLES = ("FNODE_TRIAL", "FNODE_ARRAY_INDEX", "FNODE_JOB_ID", "FOUNDATIONS_JOB_ID", "FNODE_SWEEP")
 
 
-def call(function: Any, args: Tuple[Any, ...], kwargs: Dict[str, Any], version: object) -> Tuple[Any, float]:
+def call(function: Any, args: Tuple[Any, ...], kwargs: Dict[str, Any], version: object) -> Any:
     """Calls the function of a trial, or logs what an identical call has logged.
 
     :param version: what else makes two trials different.
-    :returns: the result, and the seconds for which it was computed.
     """
     # After the loss of a node, the call depends on the checkpoint. A cached function has options of its own.
     if _has_checkpoint() or isinstance(function, Cached):
-        started = perf_counter()
-        return function(*args, **kwargs), perf_counter() - started
+        return function(*args, **kwargs)
     cached = _CachedTrial(function, CacheOptions(version=version))
     outcome = cached.run(args, kwargs, cached.lines.read)
     if outcome.hit:
@@ -42,7 +39,7 @@ def call(function: Any, args: Tuple[Any, ...], kwargs: Dict[str, Any], version: 
         set_tag("cached", outcome.key)
         log_again(outcome.track, keep_times=False)
         reports.current().continue_after(outcome.track)
-    return outcome.value, outcome.seconds
+    return outcome.value
 
 
 class _CachedTrial(Cached):

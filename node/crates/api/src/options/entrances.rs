@@ -53,7 +53,7 @@ const NO_END: Refused = (
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
 const NO_RESULTS: Refused = (
-    "checkpoint no-outputs no-capture archive warm cache no-trace files metrics writes chdir git resume-args",
+    "checkpoint no-outputs no-capture archive warm cache cache-ttl no-trace files metrics writes chdir git resume-args",
     "it is for jobs that compute a result; leave it out",
 );
 const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
@@ -67,7 +67,7 @@ pub const SHELL: Entrance = Entrance {
     refuses: &[
         ONE_NODE,
         (
-            "array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache no-trace",
+            "array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache cache-ttl no-trace",
             "a shell runs once, and cannot continue elsewhere; use fnode submit, and then fnode exec",
         ),
     ],

@@ -231,7 +231,7 @@ options! {
             |job, given| if given.is_some() { job.set_files(String::new(), None, None) },
             job.bundle.is_empty().then(String::new)
         ),
-        /// Use the Python of the node, even if the files have a requirements.txt, uv.lock or pyproject.toml
+        /// Use the Python of the node, and neither a list of packages nor your active environment
         "no-env" => packages!(|_| Packages::None, Packages::None => String::new()),
         /// The file in DIR that lists the packages, if it has several or another name
         "packages" "FILE" => packages!(Packages::File, Packages::File(path) => path),
@@ -239,7 +239,7 @@ options! {
         "extra" "NAME" => list!(extras, values::extra, String::clone),
         /// Environment variable for the installation of the packages, for example FORCE_CUDA=1; repeatable
         "build-env" "KEY[=VALUE]" => list!(build_env, values::variable, |(name, value)| format!("{name}={value}")),
-        /// Install the packages of your active Python environment for the job, in the same versions
+        /// Use your active Python environment, even if the files have a list of packages
         "active-env" => packages!(|_| Packages::Active, Packages::Active => String::new()),
         /// exact: the job only gets its own packages; lenient: it also gets those of the node, and starts even if its own
         /// cannot be installed [default: exact]
@@ -291,7 +291,15 @@ options! {
         /// Reuse the results of a job with the same command, inputs and packages if the files that it has read are
         /// the same, and let others reuse these
         "cache" => flag!(cache = true),
-        /// With --cache: do not trace which files the job reads. All its files then count
+        /// With --cache: reuse only results of at most this age, also if they have used the network or have no trace
+        "cache-ttl" "DURATION" => single!(
+            |job, given| {
+                let ttl_s = given.map(values::seconds).transpose()?;
+                Choices::edit(&mut job.env, |it| it.cache_ttl_s = ttl_s);
+            },
+            Choices::of(&job.env).cache_ttl_s.as_ref().map(seconds_text)
+        ),
+        /// With --cache: do not trace the job. You declare that its files, datasets and variables are all that it needs
         "no-trace" => choice!(is_untraced),
         /// Directory or file of the project in which the job saves, for example outputs, last.pt or . for all. It is copied to a
         /// second node after each save, and restored if the job runs again. Can be repeated [default: $FNODE_CHECKPOINT_DIR]

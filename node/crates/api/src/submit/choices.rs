@@ -61,6 +61,9 @@ pub struct Choices {
     /// `--no-trace`. Nodes that do not know it trace nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_untraced: bool,
+    /// `--cache-ttl`
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache_ttl_s: Option<u64>,
     /// The job is of `fnode run`. It can get Ctrl-C, and its outputs may have [`proto::directory::MODES_FILE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_run: bool,

@@ -15,11 +15,14 @@ use client::report::clean;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Adds `--cache` if the project asks for it, and the user has not chosen.
+/// Adds `--cache` if the project or a lifetime asks for it, and the user has not chosen.
 pub(crate) fn add_default(args: &mut SubmitArgs) -> Result<(), ClientError> {
     let has_chosen = args.no_cache || args.options.has("cache");
-    let Some(dir) = args.files().filter(|_| !has_chosen) else { return Ok(()) };
-    if local::project_file::read(dir).map_err(ClientError::Wrong)?.cache {
+    if has_chosen {
+        return Ok(());
+    }
+    let project = args.files().map(local::project_file::read).transpose().map_err(ClientError::Wrong)?;
+    if project.is_some_and(|project| project.cache) || args.options.has("cache-ttl") {
         args.options = std::mem::take(&mut args.options).then(&client::options::of_values([("cache", "true")])?);
     }
     Ok(())

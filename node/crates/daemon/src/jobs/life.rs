@@ -110,7 +110,7 @@ async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -
     env.extend(inputs.mount(run)?);
     prepare::hand_over(run)?;
     let mut order = timed(&mut times.environment, prepare::order(jobs, &private.given_to(run, &env), env)).await?;
-    recording::begin(jobs, run, &mut order);
+    recording::begin(jobs, run, private.python(), &mut order);
     imports::before_start(run);
     Ok(order)
 }

@@ -185,7 +185,7 @@ fn files(
     edge::warn_of_files_on_machine(run, result.started_unix_ms);
     if result.started_unix_ms > 0 {
         edge::keep_files_beside(run);
-        crate::jobs::attempt::home_writes::keep(jobs, run);
+        crate::jobs::attempt::home_writes::keep(jobs, run)?;
     }
     let last_save = ending::examine(run, result, counted);
     traceback::note(jobs, run.attempt, &result.ending);

@@ -157,8 +157,8 @@ pub(crate) enum RankQuestion {
 pub(crate) struct OutsideCheck {
     /// A list of [`proto::reuse::trace::OutsideFact`].
     pub(crate) facts: proto::reuse::trace::ListRef,
-    /// The home directory that the job had.
-    pub(crate) home: String,
+    /// Which Python the job would get that would reuse it.
+    pub(crate) python: String,
     /// The user whose job would reuse it.
     pub(crate) user: String,
 }

@@ -23,6 +23,8 @@ pub struct Installation {
     /// Links are not resolved, because the place of the link makes it the Python of a virtual environment.
     pub interpreter: PathBuf,
     pub prefix: PathBuf,
+    /// It has the standard library.
+    pub base: PathBuf,
     pub kind: PythonKind,
     /// With two numbers.
     pub version: String,
@@ -74,7 +76,14 @@ impl Installation {
             false => (PythonKind::System, base),
         };
         let sites = read_sites(directories);
-        Some(Self { interpreter: interpreter.to_owned(), prefix: prefix.to_owned(), kind, version, sites })
+        Some(Self {
+            interpreter: interpreter.to_owned(),
+            prefix: prefix.to_owned(),
+            base: base.to_owned(),
+            kind,
+            version,
+            sites,
+        })
     }
 
     /// The packages by name. One in an earlier directory hides those in later ones.

@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 use bytecode::Compiler;
 use exec::file_stats::{self, FileStats};
 
-/// They run at the start of Python in jobs. They are not installed, because the first would replace a user's own.
-const STARTUP_MODULES: [&str; 3] = ["sitecustomize.py", "_fnode_packages.py", "_fnode_trace.py"];
+/// The starts of the names of the modules that run at the start of Python in jobs. They are not installed, because the
+/// first would replace a user's own.
+const STARTUP_MODULES: [&str; 2] = ["sitecustomize.py", "_fnode_"];
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
@@ -170,7 +171,9 @@ fn write_read_only(path: &Path, bytes: &[u8]) -> io::Result<fs::File> {
 /// The I/O error.
 pub fn write_to(package: &EmbeddedFiles, dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut written = Vec::new();
-    for (name, content) in package.iter().filter(|(name, _)| !STARTUP_MODULES.contains(&name.as_ref())) {
+    for (name, content) in
+        package.iter().filter(|(name, _)| !STARTUP_MODULES.iter().any(|start| name.starts_with(start)))
+    {
         let path = dir.join(name.as_ref());
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent)?;

@@ -150,7 +150,7 @@ async fn derive(
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
     check_input(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
-    reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;
+    reuse::fit_to_cache(node, &mut spec)?;
     Ok(spec)
 }
 
@@ -302,7 +302,7 @@ pub async fn accept(
     shells::settle(node, &mut spec).await?;
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
-    let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
+    let (of_cache, may_reuse) = (reuse::warning(&spec), spec.options.cache == Some(true));
     let of_script = [Choices::of(&spec.env).notes, crate::params::warnings(&spec)].concat();
     let of_directories = directories_warning(&spec);
     let asks_for_data = !spec.requirement.data.is_empty();

@@ -81,7 +81,7 @@ def of_file(path: str, top_level: str) -> Optional[str]:
     # In a job with its own copy of this package, the code for warm starts comes from the copy of the node.
     if path.startswith(_OWN_DIRECTORY) or "/foundations/_warm/" in path:
         return OWN
-    is_startup = path.endswith(("/sitecustomize.py", "/_fnode_packages.py", "/_fnode_trace.py"))
+    is_startup = os.path.basename(path).startswith(("sitecustomize.py", "_fnode_"))
     if is_startup and os.path.isdir(os.path.join(os.path.dirname(path), OWN, "_loggers")):
         return OWN
     parts = path.split(os.sep)

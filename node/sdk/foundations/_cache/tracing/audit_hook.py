@@ -13,7 +13,7 @@ import threading
 
 from ..._system import path_of_descriptor, register_at_fork
 from ..code import packages
-from . import directory_watch, http_hooks, named_paths, replaced_functions, services, untraced, versions
+from . import directory_watch, http_hooks, named_paths, network, replaced_functions, services, untraced, versions
 from .filters import input_path, is_location_variable, is_system_path, start_of_text, variable_names_in_file
 from .pause import pause_tracing, paused_threads
 from .replaced_functions import IMPORT_MODULES
@@ -315,10 +315,7 @@ def _on_ask_node(arguments: Any) -> None:
 
 
 def _on_connect(arguments: Any) -> None:
-    address = arguments[1]
-    if isinstance(address, tuple) and address[0] in ("127.0.0.1", "localhost"):
-        for trace in recording_traces():
-            trace.local_ports.add(str(address[1]))
+    network.record_connection(arguments[1])
 
 
 def _record_variables(trace: Trace, names: Iterable[str]) -> None:
@@ -365,6 +362,7 @@ _HANDLERS = {
     "ctypes.dlopen": _on_load_native_code,
     "foundations.request": _on_ask_node,
     "socket.connect": _on_connect,
+    "socket.sendto": _on_connect,
     "pickle.find_class": _on_unpickle_class,
 }
 

@@ -1,4 +1,4 @@
-"""Records the HTTP responses that a call gets from services of the cluster and from the Hub.
+"""Records the HTTP responses that a call gets: from services of the cluster, from the Hub, and from other servers.
 
 urllib, requests and boto3 use `http.client`. The clients of OpenAI, Anthropic and Hugging Face use httpx.
 """
@@ -9,7 +9,7 @@ import functools
 from typing import Any
 
 from ..._sweeps.after_import import after_import
-from . import services, versions
+from . import network, services, versions
 from .pause import pause_tracing
 from .trace import recording_traces
 
@@ -23,6 +23,7 @@ def install() -> None:
 
 
 def _record(url: object, body: Any, status: int, headers: Any) -> None:
+    network.record_response(str(url), headers.get("fnode-revision", ""))
     for trace in recording_traces():
         with pause_tracing():
             services.record_response(trace, str(url), body, headers.get("fnode-revision", ""))

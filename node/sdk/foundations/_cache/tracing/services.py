@@ -43,14 +43,14 @@ def _gateway_port() -> str:
 
 
 @lru_cache(maxsize=256)
-def _is_gateway(port: str) -> bool:
+def is_gateway(port: str) -> bool:
     return port == _gateway_port()
 
 
 def portable(url: str) -> str | None:
     """Returns the path of an address at this node's gateway, or None for any other text."""
     match = re.match(rf"http://{_LOOPBACK}(?=/v1\b|/services/)", url)
-    if not match or not _is_gateway(match[1]):
+    if not match or not is_gateway(match[1]):
         return None
     omitted_ports.add(match[1])
     return url[match.end() :]

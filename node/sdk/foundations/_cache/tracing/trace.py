@@ -44,7 +44,7 @@ class Trace:
     Paths are absolute. Most entries also say whether the program has used a relative path (`is_relative`).
     """
 
-    def __init__(self, key: CallKey, project: ProjectPaths) -> None:
+    def __init__(self, key: CallKey, project: ProjectPaths, ttl: Optional[float] = None) -> None:
         from .native_files import NativeFiles
 
         self.native = NativeFiles(self, key, project)
@@ -89,6 +89,10 @@ class Trace:
         # The ports of this machine that the call has connected to, and the names that it has given to `services.get`.
         self.local_ports: Set[str] = set()
         self.found_services: Set[str] = set()
+        # The servers whose answers nothing compares: host, port, and how they were seen.
+        self.servers: Set[Tuple[str, str, str]] = set()
+        # The seconds for which the call takes their answers to hold.
+        self.ttl = ttl
         # Why the result cannot be stored.
         self.refusals: Set[str] = set()
 

@@ -39,6 +39,7 @@ _HUB_ROUTES = (
     r"/api/(models|datasets|spaces)/((?:[^/]+/)??[^/]+)(?:/(?:revision|tree|paths-info|commits)/([^/]+).*)?",
     r"/(?!api/)(?:(datasets|spaces)/)?((?:[^/]+/)?[^/]+)/(?:resolve|raw)/([^/]+)/.+",
 )
+_ROUTES_OF_COMMITS = (r"/api/resolve-cache/.+", r"/api/.+/xet-read-token/.+", r"/api/agent-harnesses")
 # People edit small files of a snapshot, such as its configuration. So these count by their content, too.
 _EDITED_BYTES_MAX = 1 << 20
 _HUB_TIMEOUT_S = 10
@@ -188,13 +189,28 @@ def add_hub_revisions(trace: Trace, key: CallKey) -> None:
             trace.versions.add(((HUB_FILE, *place, content), digest_of(content)))
 
 
+def _route_on_hub(url: str) -> str:
+    """Empty if the URL leads to another server."""
+    endpoint = getattr(sys.modules.get("huggingface_hub.constants"), "ENDPOINT", os.environ.get("HF_ENDPOINT"))
+    start = (endpoint or "//huggingface.co").partition("//")[2].rstrip("/")
+    place = url.partition("?")[0].partition("//")[2]
+    return place[len(start) :] if place.startswith(start + "/") else ""
+
+
+def is_on_hub(url: str) -> bool:
+    return bool(_route_on_hub(url))
+
+
+def is_hub_route(url: str) -> bool:
+    """Whether a commit decides the answer of the Hub to this URL."""
+    return any(re.fullmatch(it, _route_on_hub(url)) for it in (*_HUB_ROUTES, *_ROUTES_OF_COMMITS))
+
+
 def record_hub_response(trace: Trace, url: str, status: int, commit: str) -> None:
     """The call has got a response. It counts if it is about a branch or a tag on the Hub."""
     from urllib.parse import unquote
 
-    endpoint = getattr(sys.modules.get("huggingface_hub.constants"), "ENDPOINT", os.environ.get("HF_ENDPOINT"))
-    host = re.escape((endpoint or "//huggingface.co").partition("//")[2].rstrip("/"))
-    for match in filter(None, (re.fullmatch(f"[^/]*//{host}{it}", url.partition("?")[0]) for it in _HUB_ROUTES)):
+    for match in filter(None, (re.fullmatch(it, _route_on_hub(url)) for it in _HUB_ROUTES)):
         repository, revision = "--".join([match[1] or "models", *match[2].split("/")]), unquote(match[3] or "main")
         if not re.fullmatch("[0-9a-f]{40}", revision):
             # The response may be newer than the last answer that the cache has got.

@@ -154,7 +154,7 @@ pub(crate) fn look(jobs: &Jobs, user: &str, interpreter: &Path) -> Option<Instal
 }
 
 /// Blocks.
-fn same(jobs: &Jobs, user: &str, interpreter: &str, stamp: &str) -> Option<Installation> {
+pub(crate) fn same(jobs: &Jobs, user: &str, interpreter: &str, stamp: &str) -> Option<Installation> {
     let home = home_of(jobs, user);
     as_user(jobs, user, || Installation::at(Path::new(interpreter), home.as_deref()).filter(|it| it.stamp() == stamp))
 }

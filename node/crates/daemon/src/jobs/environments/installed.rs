@@ -121,17 +121,6 @@ pub(crate) fn home_of(jobs: &Jobs, user: &str) -> Option<PathBuf> {
     home.or_else(|| crate::jobs::attempt::homes::kept(&jobs.context.home, user, account.as_ref()))
 }
 
-/// The entries of `sys.path` in the Pythons whose packages [`of_node`] compares. Blocks.
-pub(crate) fn compared_directories(jobs: &Jobs, version: &str) -> Vec<String> {
-    let interpreter = |is_for_others| jobs.environments.interpreter(version, is_for_others).ok();
-    let pythons = match version {
-        "" => [Some("python3".into()), jobs.accounts.are_used().then(|| interpreter(true)).flatten()],
-        _ => [false, jobs.accounts.are_used()].map(interpreter),
-    };
-    let answers = Vec::from_iter(pythons.into_iter().flatten().map(|python| ask_python(jobs, python)));
-    answers.iter().flat_map(|answer| answer.lines().skip(1)).map(str::to_owned).collect()
-}
-
 /// Whether the job's list of packages allows no other versions than the `installed` ones. Blocks.
 fn is_pinned(jobs: &Jobs, spec: &GroupSpec, installed: &[String]) -> bool {
     let Some(list) = &spec.environment else { return true };

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use proto::history::record::JobRecord;
 use proto::model::blob::path_text;
 use proto::model::fields::INSTALLED;
-use proto::reuse::variables::NodeVariables;
+use proto::reuse::variables::{CountedVariables, NodeVariables};
 use proto::{GroupSpec, NodeId};
 
 use super::installed::{connected, home_of};
@@ -36,8 +36,7 @@ pub(super) fn record(jobs: &Jobs, user: &str) -> (String, String) {
     (KEY.to_owned(), hashed(jobs, user).0.join("\n"))
 }
 
-/// `None` for a job that has run on a release before 0.6.0.
-pub(crate) fn recorded(record: &JobRecord) -> Option<NodeVariables> {
+fn recorded(record: &JobRecord) -> Option<NodeVariables> {
     let (_, digests) = record.fields.get(&INSTALLED).ok()??;
     Some(NodeVariables(digests.get(KEY)?.lines().map(str::to_owned).collect()))
 }
@@ -60,7 +59,7 @@ impl VariableSurvey {
         jobs: &Arc<Jobs>,
         spec: &GroupSpec,
         earlier: &JobRecord,
-        is_named: impl Fn(&str) -> bool,
+        counted: &CountedVariables,
     ) -> Result<Result<Vec<NodeId>, Option<String>>, NodeError> {
         if self.0.is_none() {
             self.0 = Some(ask_nodes(jobs, spec).await?);
@@ -74,7 +73,7 @@ impl VariableSurvey {
         let mut nodes = Vec::new();
         let mut differing = None;
         for (node, variables) in self.0.iter().flatten() {
-            match variables.difference(&had, &given, &is_named) {
+            match variables.difference(&had, &given, counted) {
                 Some(name) => differing = Some(name.to_owned()),
                 None => nodes.push(*node),
             }

@@ -109,7 +109,11 @@ fn variables_without_build(
         PythonSource::Same(same) => Some(with_programs(run, same, node_path)?),
         PythonSource::OfNode { installation, is_default, conflicts } => {
             env.extend((!conflicts.is_empty()).then(|| (CONFLICTS_VARIABLE.to_owned(), conflicts.clone())));
-            (!is_default || !wanted.is_empty()).then(|| with_programs(run, installation, node_path)).transpose()?
+            // The scripts of a version manager can read any variable, so all would count for the cache.
+            let is_cached = run.spec.options.cache.is_some();
+            (!is_default || !wanted.is_empty() || is_cached)
+                .then(|| with_programs(run, installation, node_path))
+                .transpose()?
         }
         PythonSource::Missing(why) => {
             Some(write_pythons(run, "3", &format!("echo {} >&2; exit 127", quote(&format!("fnode: {why}"))))?)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::submit::Choices;
 use proto::directory::is_of_editor;
 use proto::directory::private::PRIVATE_FILE;
 use proto::directory::times::TIMES_FILE;
@@ -10,17 +11,16 @@ use proto::model::blob::FileKind;
 use proto::model::codec::encode_body;
 use proto::pipeline::{Condition, Plan, job_inputs};
 use proto::private::secret::NamedSecret;
-use proto::private::shell::Shell;
 use proto::reuse::dated::digits;
+use proto::reuse::doubts::Declarations;
 use proto::reuse::observation::SubmittedFiles;
-use proto::reuse::outside::{names_home, names_times};
-use proto::reuse::variables::{CIRCUMSTANCES, is_token, named_in};
+use proto::reuse::variables::{CountedVariables, identity_named_in, is_token};
 use proto::reuse::{DIFF_FILE, JobKey, is_source, leaving_link, obstacle};
 use proto::sweep::{Definition, TrialPlan};
 use proto::version::Pattern;
 use proto::{ContentId, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
+use rules::service::{SERVICES, STATES};
 
-use super::services::UsedServices;
 use super::traces::KnownAnswers;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
@@ -58,8 +58,9 @@ pub(super) struct GroupKeys<'a> {
     /// The node at which the group was submitted.
     pub(super) submitter: NodeId,
     pub(super) files: SubmittedFiles,
-    /// The optional variables that any of its files names.
-    pub(super) named: BTreeSet<&'static str>,
+    /// The variables that count without a trace.
+    pub(super) all_variables: CountedVariables,
+    pub(super) declared: Declarations,
     pub(super) answers: KnownAnswers,
     /// The parts that all jobs of the group have in common.
     parts: Vec<(String, ContentId)>,
@@ -76,14 +77,20 @@ impl<'a> GroupKeys<'a> {
         obstacle(spec).map_or(Ok(()), |why| Err(NoKey::Never(why.to_owned())))?;
         let files = submitted(jobs, spec).await?;
         let code = code(&files);
-        let Mentions { variables: named, services, has_times, .. } =
-            mentions(jobs, spec, &code, BTreeMap::new()).await?;
-        let mut keys =
-            Self { group, spec, submitter, files, named, answers: KnownAnswers::default(), parts: Vec::new() };
-        services.revisions().for_each(|it| keys.add(JobKey::SERVICES.to_owned(), &it));
+        let all_variables = CountedVariables::all(&mentions(jobs, spec, &code, BTreeMap::new()).await?.identity);
+        let choices = Choices::of(&spec.env);
+        let declared = Declarations::of(spec, choices.cache_ttl_s, choices.is_untraced);
+        let (answers, parts) = (KnownAnswers::default(), Vec::new());
+        let mut keys = Self { group, spec, submitter, files, all_variables, declared, answers, parts };
+        let store = &jobs.context.store;
+        for name in SERVICES.names(store).map_err(NodeError::from)? {
+            let state = STATES.get(store, name).map_err(NodeError::from)?.unwrap_or_default();
+            // The generation counts too, so a job that ran during an update is not reused after a rollback.
+            keys.add(JobKey::SERVICES.to_owned(), &(state.service, state.generation, &state.shares));
+        }
         keys.add(JobKey::CODE.to_owned(), &code);
-        // The times of two clones never have the same order, so it counts only with a sign that the job compares them.
-        if has_times || code.files.iter().any(|file| RULE_ENDINGS.iter().any(|ending| file.path.ends_with(ending))) {
+        // Without a trace, the user has declared that the content of the files decides. Rules compare their times, too.
+        if code.files.iter().any(|file| RULE_ENDINGS.iter().any(|ending| file.path.ends_with(ending))) {
             keys.add(JobKey::CODE.to_owned(), &keys.files.order_of(&code));
         }
         let counted_secrets = Vec::from_iter(spec.secret_variables().filter(|name| !is_token(name)));
@@ -93,7 +100,6 @@ impl<'a> GroupKeys<'a> {
             let secret = NamedSecret::for_job(&all_secrets, spec, name, submitter);
             keys.add(format!("the secret {name}"), &secret.map(|it| it.id));
         }
-        keys.add(JobKey::SHELL.to_owned(), &counted_shell(jobs, spec).await?.values);
         let changes = changes_of_needs(jobs, spec, &keys.files.manifest, foreseen).await?;
         if changes != Manifest::default() {
             keys.add(OF_EARLIER_STEPS.to_owned(), &(changes.files, changes.removed));
@@ -127,7 +133,7 @@ impl<'a> GroupKeys<'a> {
 
     /// The parts of a key that count if all files of the group do.
     pub(super) fn whole(&self, key: &JobKey) -> JobKey {
-        key.counting(|name| self.named.contains(name))
+        key.counting(|name| self.all_variables.contains(name))
     }
 
     pub(super) fn of(&self, member: Member, plan: Option<TrialPlan>) -> JobKey {
@@ -136,22 +142,10 @@ impl<'a> GroupKeys<'a> {
             plan.iter().for_each(|plan| plan.write_to(&mut spec));
             sweep.specialize(self.group, number, &mut spec);
         }
-        let mut key = JobKey::new(&spec, member, &self.named);
+        let mut key = JobKey::new(&spec, member);
         self.parts.iter().for_each(|(name, hash)| key.add(name, hash));
         key
     }
-}
-
-/// The variables that a job gets from its shell, without personal tokens.
-pub(super) async fn counted_shell(jobs: &Jobs, spec: &GroupSpec) -> Result<Shell, NodeError> {
-    let Some(reference) = spec.shell() else { return Ok(Shell::default()) };
-    let unreachable = || NodeError::Unreachable("the variables of its shell".to_owned());
-    let mut shell = jobs.private.shell(reference).await?.ok_or_else(unreachable)?;
-    let is_replaced =
-        |name: &str| spec.env.get(name).is_some_and(|value| (name, value.as_str()) != ("PYTHONPATH", "."));
-    shell.values.retain(|name, _| !is_token(name) && !is_replaced(name));
-    shell.values.retain(|name, _| spec.secret_variables().all(|secret| secret != name));
-    Ok(shell)
 }
 
 pub(super) async fn manifest(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest, NodeError> {
@@ -185,20 +179,15 @@ pub(super) async fn submitted(jobs: &Jobs, spec: &GroupSpec) -> Result<Submitted
 
 /// What the command and the code of a job name.
 pub(super) struct Mentions {
-    pub(super) variables: BTreeSet<&'static str>,
-    pub(super) services: UsedServices,
-    pub(super) has_times: bool,
-    pub(super) has_home: bool,
+    /// A shell or a library can read these for the code, and the trace would not show for whom.
+    pub(super) identity: BTreeSet<&'static str>,
     /// The dated outputs whose time they do not name. So the job has taken it from the clock.
     pub(super) dated: BTreeMap<String, String>,
 }
 
 impl Mentions {
     fn search(&mut self, text: &str) {
-        self.variables.extend(named_in(text));
-        self.services.search(text);
-        self.has_times |= names_times(text);
-        self.has_home |= names_home(text);
+        self.identity.extend(identity_named_in(text));
         if !self.dated.is_empty() {
             let digits = digits(text);
             self.dated.retain(|_, second| !digits.contains(second.as_str()));
@@ -213,11 +202,7 @@ pub(super) async fn mentions(
     files: &Manifest,
     dated: BTreeMap<String, String>,
 ) -> Result<Mentions, NodeError> {
-    // The user has set these on purpose.
-    let given = CIRCUMSTANCES.into_iter().filter(|name| spec.env.contains_key(*name));
-    let variables = JobKey::named_by(spec).into_iter().chain(given).collect();
-    let services = UsedServices::read(&jobs.context.store)?;
-    let mut found = Mentions { variables, services, has_times: false, has_home: false, dated };
+    let mut found = Mentions { identity: BTreeSet::new(), dated };
     spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]).for_each(|text| found.search(text));
     let texts = files.files.iter().filter(|file| is_source(file)).filter_map(|file| match file.kind {
         FileKind::File { content, size, .. } => Some((content, size)),

@@ -9,13 +9,14 @@ use proto::history::event::Event;
 use proto::history::record::JobRecord;
 use proto::model::codec::encode_body;
 use proto::people::{Actor, Level, PEOPLE, Policy};
+use proto::reuse::doubts::DECLARE;
 use proto::reuse::observation::{DifferenceKind, FileDifference};
 use proto::reuse::trace::{TraceSummary, observations};
 use proto::reuse::untraced::{doubt, obstacle_to_tracing};
 use proto::reuse::{DIFF_FILE, JobKey};
 use proto::{Collection, ContentId, GroupSpec, JobId, JobState, Manifest};
 
-use super::keys::{GroupKeys, code, counted_shell, manifest, submitted};
+use super::keys::{GroupKeys, code, manifest, submitted};
 use super::traces::read_list;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
@@ -94,7 +95,11 @@ pub(super) async fn explain(
         None => of_key(readable, keys, key).await?,
     };
     let untraced = obstacle_to_tracing(keys.spec, Choices::of(&keys.spec.env).is_untraced);
-    let why = untraced.map_or_else(|| why.clone(), |cause| format!("{why}; all its files count, because it {cause}"));
+    let why = match untraced {
+        None => why,
+        Some(cause) if keys.declared.allow_untraced() => format!("{why}; all its files count, because it {cause}"),
+        Some(cause) => format!("it {cause}, so the cache cannot see what it uses; {DECLARE}"),
+    };
     Ok((why, nearest.map(|it| it.job)))
 }
 
@@ -171,13 +176,6 @@ async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey)
         if parts.is_empty() {
             return Ok(format!("the last job with this command, {job}, has not succeeded"));
         }
-    }
-    if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::SHELL)
-        && let Ok(old) = counted_shell(readable.jobs, &spec).await
-        && let Ok(new) = counted_shell(readable.jobs, keys.spec).await
-    {
-        let names = Vec::from_iter(new.differences(&old).into_iter().map(str::to_owned));
-        *part = format!("the variable{} {}", if names.len() == 1 { "" } else { "s" }, listed(&names));
     }
     if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::CODE)
         && let Ok(old) = submitted(readable.jobs, &spec).await

@@ -3,18 +3,22 @@
 //! rules are in `proto::reuse`.
 
 mod forecast;
+mod hub;
 mod keys;
 mod misses;
 pub(crate) mod outside;
+mod python;
 pub(crate) mod recording;
 mod search;
-mod services;
+mod shells;
 mod traces;
 
 use std::sync::Arc;
 
+use proto::history::event::Event;
 use proto::history::record::{Record, RecordKey};
-use proto::model::fields::{JOB_WARNING, TaggedFields};
+use proto::model::fields::{ASKED_CLUSTER, JOB_WARNING, TaggedFields};
+use proto::reuse::doubts::RequestEffect;
 use proto::reuse::{ReuseStage, completion};
 use proto::sweep::TrialPlan;
 use proto::{AttemptId, GroupId, JobId, Member};
@@ -81,10 +85,9 @@ async fn advance(
         let (twins, why) = match search.find(job, &key).await? {
             Finding::Result(origin, theirs) => {
                 let warning = theirs.fields.get(&JOB_WARNING).ok().flatten();
-                events.extend(warning.map(|text| proto::history::event::Event::JobFields {
-                    job,
-                    fields: TaggedFields::of(&JOB_WARNING, &text),
-                }));
+                events.extend(
+                    warning.map(|text| Event::JobFields { job, fields: TaggedFields::of(&JOB_WARNING, &text) }),
+                );
                 events.extend(completion(attempt, (origin, &theirs), unix_ms()));
                 continue;
             }
@@ -108,12 +111,11 @@ fn plan(jobs: &Jobs, job: JobId) -> Result<Option<TrialPlan>, NodeError> {
 }
 
 impl Jobs {
-    /// Notes a request of a running job. If it reads or changes something that its key lacks, the job is never reused.
+    /// Notes a request of a running job. What it reads beyond its key is a doubt, and after a change it is never reused.
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn note_request(&self, job: JobId, method: &str, path: &str) -> Result<(), NodeError> {
-        const OF_OTHERS: [&str; 7] = ["jobs", "sweeps", "pipelines", "projects", "services", "schedules", "journals"];
         let Some(run) =
             self.running().into_iter().find(|run| run.attempt.job == job && run.spec.options.cache.is_some())
         else {
@@ -122,19 +124,17 @@ impl Jobs {
         // Only a hash always means the same version.
         let inputs = proto::version::inputs(&run.spec);
         let is_input = |reference: &str| inputs.iter().any(|it| reference.contains(&it.manifest.short()));
-        let prefix_parts = if path.starts_with("/api/v2beta/") { 3 } else { 4 };
-        let what = match path.split('/').skip(prefix_parts).collect::<Vec<_>>()[..] {
-            ["jobs", id, ..] if id.starts_with(&job.group.to_string()) && !path.ends_with("/parts") => return Ok(()),
-            ["datasets" | "models", reference, ..] if is_input(reference) && matches!(method, "GET" | "POST") => {
-                return Ok(());
+        let what = match RequestEffect::of(method, path, &job.group.to_string(), is_input) {
+            RequestEffect::Harmless => return Ok(()),
+            RequestEffect::UsesVersions => return self.forbid_reuse(job, search::USES_VERSIONS.to_owned()).await,
+            RequestEffect::Changes(area) => {
+                return self.forbid_reuse(job, format!("has changed {area:.40} of the cluster")).await;
             }
-            ["datasets" | "models" | "registered-models" | "model-versions", ..] => search::USES_VERSIONS.to_owned(),
-            ["runs" | "logged-models", "search"] | ["search" | "curves", ..] => {
-                "has searched the runs of the cluster".to_owned()
-            }
-            [area, ..] if OF_OTHERS.contains(&area) => format!("has read or changed {area} of the cluster"),
-            _ => return Ok(()),
+            RequestEffect::Reads(area) => format!("has read {area:.40} of the cluster"),
         };
-        self.forbid_reuse(job, what).await
+        if self.context.job(job)?.is_some_and(|record| matches!(record.fields.get(&ASKED_CLUSTER), Ok(Some(_)))) {
+            return Ok(());
+        }
+        self.context.event_loop.write(Event::JobFields { job, fields: TaggedFields::of(&ASKED_CLUSTER, &what) }).await
     }
 }

@@ -10,14 +10,15 @@ use proto::model::blob::path_text;
 use proto::reuse::owner::JobOwner;
 use proto::reuse::trace::TraceSummary;
 use proto::{GroupSpec, JobId, NodeId};
-use tracer::{ChangedPath, FactCheck};
+use tracer::{ChangedPath, FactCheck, NewJob};
 
 use super::misses::HAS_RESULT;
+use super::python;
 use super::traces::read_list;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::accounts::with_rights_of;
-use crate::jobs::environments::installed::{compared_directories, home_of};
+use crate::jobs::environments::installed::home_of;
 use crate::jobs::environments::node_variables;
 use crate::peer_messages::payloads::OutsideCheck;
 use crate::peer_requests::PeerCall;
@@ -28,6 +29,8 @@ const CHECK_MAX: Duration = Duration::from_secs(100);
 const CHECKS_MAX: usize = 8;
 /// In the answer of a node, this follows a path that has the result of the earlier job. No path contains it.
 const OWN_RESULT: char = '\0';
+/// The answer of a node if the result is personal, and the new job has another owner.
+const OF_OTHER_OWNER: &str = "\0owner";
 
 /// What the nodes have answered for the jobs of one group: the first path that has changed, or `None` for no answer.
 #[derive(Default)]
@@ -45,11 +48,11 @@ impl OutsideSurvey {
     pub(super) async fn change(
         &mut self,
         jobs: &Arc<Jobs>,
-        (spec, nodes): (&GroupSpec, Vec<NodeId>),
+        (spec, python, nodes): (&GroupSpec, String, Vec<NodeId>),
         (job, record): (JobId, &JobRecord),
     ) -> Option<String> {
-        let trace = TraceSummary::of(record).filter(|trace| trace.outside.1 > 0)?;
-        let check = OutsideCheck { facts: trace.outside, home: trace.home, user: spec.user.clone() };
+        let trace = TraceSummary::of(record)?;
+        let check = OutsideCheck { facts: trace.outside, python, user: spec.user.clone() };
         // The origin's node has seen the data, also on its own disks. Another one may have an outdated copy.
         let origin = record.counted().map(|(key, _)| key.worker).filter(|origin| nodes.contains(origin));
         let question = (check, origin.map_or(nodes, |origin| vec![origin]));
@@ -65,9 +68,14 @@ impl OutsideSurvey {
         let path = answer.as_ref()?;
         Some(match path.strip_suffix(OWN_RESULT) {
             Some(path) => format!("{path} differs from job {job}{HAS_RESULT}"),
+            None if path == OF_OTHER_OWNER => of_other_account(job),
             None => format!("{path} differs from job {job}"),
         })
     }
+}
+
+pub(super) fn of_other_account(job: JobId) -> String {
+    format!("job {job} has used the name or the home of another account")
 }
 
 async fn ask(jobs: &Arc<Jobs>, node: NodeId, check: OutsideCheck) -> Option<Option<String>> {
@@ -84,9 +92,13 @@ pub(crate) async fn check_here(jobs: &Arc<Jobs>, check: OutsideCheck) -> Option<
         let jobs = jobs.clone();
         blocking(move || {
             let owner = owner_of(&jobs, &check.user);
-            let directories = |python: &str| compared_directories(&jobs, python);
+            let python = python::of_new_job(&jobs, &check.user, &check.python);
             let search_path = jobs.programs.variables.get("PATH").map_or("", String::as_str);
-            let mut facts = FactCheck::new(&list, check.home, (owner, search_path), directories, &jobs.content_hashes);
+            let facts = FactCheck::new(&list, NewJob { owner, python, search_path }, &jobs.content_hashes);
+            let mut facts = facts.map_err(|error| NodeError::Invalid(error.to_string()))?;
+            if facts.is_of_other_owner() {
+                return Ok(Some(OF_OTHER_OWNER.to_owned()));
+            }
             let compared = with_rights_of(jobs.accounts.of(&check.user).as_ref(), || facts.first_change());
             let changed = compared.flatten().map_err(|error| NodeError::Invalid(error.to_string()))?;
             Ok(changed.map(answer_of))

@@ -10,41 +10,44 @@ use proto::history::event::Event;
 use proto::model::blob::{FileKind, path_text};
 use proto::model::fields::{TaggedFields, UNTRACEABLE};
 use proto::model::track::{Summary, Tracked};
+use proto::private::shell_python::ShellPython;
 use proto::reuse::dated::{RunTime, dated_paths};
 use proto::reuse::observation::{Aspect, Observation};
 use proto::reuse::records;
-use proto::reuse::trace::{ListRef, TRACE_VARIABLE, Trace, TraceEvent, TraceSummary, observations};
+use proto::reuse::trace::{ListRef, NO_END, TRACE_VARIABLE, Trace, TraceEvent, TraceSummary, observations};
 use proto::reuse::untraced::{doubt, obstacle_to_tracing};
+use proto::reuse::variables::CIRCUMSTANCES;
 use proto::reuse::zones::{Zone, Zones};
 use proto::text::length;
 use proto::{JobState, ManifestFile};
 use rustix::fs::OFlags;
+use tracer::FilesOfNode;
 
 use super::keys::{manifest, mentions, submitted};
 use super::outside::owner_of;
+use super::python;
 use crate::error::NodeError;
 use crate::jobs::accounts::with_rights_of;
 use crate::jobs::attempt::collected::Collected;
 use crate::jobs::attempt::layout::{attempt_dir, log_path, note_in_log, trace_path, work_dir};
 use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
-use crate::jobs::environments::{installed, request_of};
+use crate::jobs::environments::request_of;
 use crate::jobs::tracks::tracking::store_listed;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::task_report::TrackUpdate;
 
 /// The paths of the lists in the bundle that has the artifacts of a job.
-const LISTS: [&str; 3] = ["trace/submitted", "trace/other", "trace/outside"];
+const LISTS: [&str; 4] = ["trace/submitted", "trace/other", "trace/outside", "trace/variables"];
 /// A job learns of `--no-trace` if tracing has cost it this time, and this part of its run time.
 const NOTICEABLE_MS: u64 = 2_000;
 const NOTICEABLE_SHARE: u64 = 10;
-/// Limits of the search for the user's own paths in outputs. Lists of files are smaller, and models have none.
+/// Limits of the search for the user's own paths in outputs. A larger one may have any.
 const SEARCHED_FILE_MAX: u64 = 32 << 20;
 const SEARCHED_BYTES_MAX: u64 = 256 << 20;
-const NO_END: &str = "has no complete trace";
 const CONTINUES: &str = "has continued an earlier attempt";
 
 /// Asks the runner to trace the attempt, unless something speaks against it. Blocks.
-pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
+pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, shell: Option<&ShellPython>, order: &mut JobOrder) {
     let env = &mut order.start.env;
     env.remove(TRACE_VARIABLE);
     if run.spec.options.cache.is_none()
@@ -53,7 +56,12 @@ pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
     {
         return;
     }
-    let mut events = vec![TraceEvent::Prepared(zones(jobs, run, order), owner_of(jobs, &run.spec.user))];
+    let (python, sites) = python::of_attempt(jobs, run, shell, env.get("PATH").map_or("", String::as_str));
+    let owner = owner_of(jobs, &run.spec.user);
+    let mut zones = Zones::for_variables(env);
+    zones.add_python(&python, &sites, &owner.home);
+    add_zones_of_node(jobs, run, order, &mut zones);
+    let mut events = vec![TraceEvent::Began(zones, owner, python)];
     events.extend(order.start.env.contains_key(RESTORED_VARIABLE).then(|| TraceEvent::Doubt(CONTINUES.to_owned())));
     events.extend(inputs_of_environment(jobs, run));
     let mut bytes = Vec::new();
@@ -67,17 +75,13 @@ pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
     };
     match write() {
         Ok(()) => drop(order.start.env.insert(TRACE_VARIABLE.to_owned(), path_text(&trace_path(run)))),
-        Err(error) => {
-            note_in_log(run, &format!("all files count for the cache, because the job cannot be traced: {error}"))
-        }
+        Err(error) => note_in_log(run, &format!("the job cannot be traced for the cache: {error}")),
     }
 }
 
 /// A later rule replaces an earlier one.
-fn zones(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder) -> Zones {
+fn add_zones_of_node(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder, zones: &mut Zones) {
     let env = &order.start.env;
-    let mut zones = Zones::for_variables(env);
-    zones.add_pythons(&installed::compared_directories(jobs, &run.spec.requirement.python));
     let home = &run.context.home;
     for dir in [home.dir(), &home.jobs(), &jobs.programs.exe, Path::new(&jobs.context.blobs.linked_root())] {
         zones.set(&path_text(dir), Zone::Ignored);
@@ -96,7 +100,6 @@ fn zones(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder) -> Zones {
             zones.set(&format!("{root}/work/{}", input.path), Zone::Ignored);
         }
     }
-    zones
 }
 
 /// Blocks.
@@ -140,7 +143,7 @@ pub(crate) async fn store(jobs: &Jobs, run: &LocalAttempt, collected: &mut Colle
     }
 }
 
-/// The remarks for the log of the attempt. Call it before the log is stored. Blocks.
+/// Says in the log of the attempt what its trace lacks or costs. Call it before the log is stored. Blocks.
 pub(crate) fn note_limits(run: &LocalAttempt, ended: &Ended) {
     let Some(events) = events(run).filter(|_| ended.ending.state() == JobState::Completed) else { return };
     let mut doubt = None;
@@ -153,7 +156,7 @@ pub(crate) fn note_limits(run: &LocalAttempt, ended: &Ended) {
         }
     }
     if let Some(why) = doubt.or(added_ms.is_none().then(|| NO_END.to_owned())) {
-        note_in_log(run, &format!("all files of the job count for the cache, because it {why}"));
+        note_in_log(run, &format!("the cache does not know what the job has used, because it {why}"));
     }
     let ran_ms = ended.ended_unix_ms.saturating_sub(ended.started_unix_ms);
     if let Some(ms) = added_ms.map(|ms| ms.min(ran_ms)).filter(|&ms| ms >= NOTICEABLE_MS.max(ran_ms / NOTICEABLE_SHARE))
@@ -176,13 +179,19 @@ async fn store_events(
     jobs: &Jobs,
     run: &LocalAttempt,
     collected: &mut Collected,
-    events: impl Iterator<Item = TraceEvent> + Send,
+    mut events: impl Iterator<Item = TraceEvent> + Send,
 ) -> Result<(), NodeError> {
     let files = submitted(jobs, &run.spec).await?;
     let outputs = manifest(jobs, collected.finished.outputs.map(|it| it.manifest)).await?;
     let mut trace = Trace::new(&files, &outputs);
-    let add = || events.for_each(|event| trace.add(event, &jobs.content_hashes));
-    with_rights_of(run.user().as_ref(), add).map_err(|error| NodeError::Invalid(error.to_string()))?;
+    let as_user = |work: &mut (dyn FnMut(&FilesOfNode<'_>) + Send)| {
+        let done = with_rights_of(run.user().as_ref(), || work(&FilesOfNode::new(&jobs.content_hashes)));
+        done.map_err(|error| NodeError::Invalid(error.to_string()))
+    };
+    as_user(&mut |node| events.by_ref().for_each(|event| trace.add(event, node)))?;
+    if let Some(path) = &trace.appended {
+        jobs.forbid_reuse(run.attempt.job, format!("has appended to {path}, which a hit would not repeat")).await?;
+    }
     if let Some(signal) = trace.signal {
         let why = format!("has got SIG{} from outside, so it may have ended early", api::submit::signal_name(signal));
         jobs.forbid_reuse(run.attempt.job, why).await?;
@@ -192,44 +201,38 @@ async fn store_events(
         ended_unix_ms: collected.finished.ended_unix_ms,
         utc_offset_s: tracer::utc_offset_s(),
     };
-    let mut named = mentions(jobs, &run.spec, &trace.read_files(), dated_paths(&outputs, time)).await?;
+    let named = mentions(jobs, &run.spec, &trace.read_files(), dated_paths(&outputs, time)).await?;
+    named.identity.iter().for_each(|name| trace.variables.add(name));
+    trace.allow_own_results(named.dated.into_keys().collect());
+    let mut hashed = None;
+    as_user(&mut |node| hashed = Some(trace.hash_outside(node)))?;
     let mut room = SEARCHED_BYTES_MAX;
     let read = |content, size: u64| {
-        let Some(left) = room.checked_sub(size).filter(|_| size <= SEARCHED_FILE_MAX) else { return Vec::new() };
-        room = left;
-        run.context.blobs.read_small(content, size).unwrap_or_default()
+        room = room.checked_sub(size).filter(|_| size <= SEARCHED_FILE_MAX)?;
+        // An output that cannot be read counts like one that is too large.
+        run.context.blobs.read_small(content, size).ok()
     };
-    if named.has_times {
-        trace.compare_all_times();
-    }
-    if named.has_home {
-        trace.expect_home();
-    }
-    // Warnings name the files of packages, so only code that asks for its home makes the log count.
-    let has_printed_home = named.has_home && trace.has_personal_path(&start_of_log(run)?);
-    named.variables.extend((has_printed_home || trace.has_used_name(read)).then_some("USER"));
-    trace.allow_own_results(named.dated.into_keys().collect());
-    let names_services = named.services.revisions().next().is_some();
+    let outside = trace.outside(hashed.unwrap_or_default(), &start_of_log(run)?, read);
     let blobs = run.context.blobs.promising();
     let put = |list: &[u8]| Ok::<ListRef, NodeError>((blobs.put_bytes(list)?, list.len() as u64));
     let [submitted, other] = trace.inside().map(|list| put(&list).map(|at| (at, files.digest(observations(&list)))));
     let tokens = &jobs.programs.tokens;
     let is_local = |address: &str| std::net::UdpSocket::bind((address, 0)).is_ok();
-    let is_of_node = |port| tokens.is_api_port(port) || (tokens.is_gateway_port(port) && names_services);
+    let is_of_node = |port| tokens.is_api_port(port) || tokens.is_gateway_port(port);
     let beyond = trace.connected.iter().find(|(address, port)| !(is_of_node(*port) && is_local(address)));
-    let network = beyond.map(|(address, port)| {
-        format!("has used the network ({address}, port {port}), which may answer differently now")
-    });
-    let appended = trace.appended.as_ref().map(|path| format!("has appended to {path}, which is not repeated"));
+    // The user has set those in the specification on purpose.
+    let counts = |name: &&str| trace.variables.contains(name) || run.spec.env.contains_key(*name);
     let summary = TraceSummary {
         attempt: run.attempt,
-        doubt: trace.doubt.clone().or(trace.added_ms.is_none().then(|| NO_END.to_owned())),
+        doubt: trace.doubt(),
         inside: [submitted?, other?],
-        outside: put(&trace.outside.take_list(&run.spec.requirement.python, named.has_times))?,
-        home: owner_of(jobs, &run.spec.user).home,
-        named: named.variables.into_iter().map(str::to_owned).collect(),
-        asks_services: names_services || trace.connected.iter().any(|(_, port)| tokens.is_gateway_port(*port)),
-        remarks: network.into_iter().chain(appended).collect(),
+        outside: put(&outside)?,
+        variables: put(&trace.variables.to_list())?,
+        circumstances: CIRCUMSTANCES.into_iter().filter(counts).map(str::to_owned).collect(),
+        asks_services: trace.connected.iter().any(|(_, port)| tokens.is_gateway_port(*port)),
+        network: trace.network.or(beyond.map(|(address, port)| format!("{address}, port {port}"))),
+        walk: trace.walk,
+        hub: trace.hub,
     };
     let update = collected
         .update
@@ -237,7 +240,9 @@ async fn store_events(
     let tracked =
         update.tracked.get_or_insert_with(|| Tracked { revision: 1, summary: Summary::default(), files: None });
     let mut kept = manifest(jobs, tracked.files.map(|it| it.manifest)).await?.files;
-    for (path, (content, size)) in LISTS.into_iter().zip([summary.inside[0].0, summary.inside[1].0, summary.outside]) {
+    for (path, (content, size)) in
+        LISTS.into_iter().zip([summary.inside[0].0, summary.inside[1].0, summary.outside, summary.variables])
+    {
         kept.push(ManifestFile { path: path.to_owned(), kind: FileKind::File { content, size, executable: false } });
     }
     tracked.files = store_listed(&blobs, kept)?;

@@ -7,19 +7,25 @@ use api::submit::Choices;
 use proto::history::event::Event;
 use proto::history::record::{JobRecord, Record, RecordKey};
 use proto::model::fields::{INSTALLED, UNREUSABLE};
-use proto::reuse::trace::TraceSummary;
-use proto::reuse::untraced::{doubt, named_outside};
+use proto::private::shell::Shell;
+use proto::reuse::trace::{NO_END, TraceSummary};
+use proto::reuse::untraced::{named_outside, obstacle_to_tracing};
+use proto::reuse::variables::CountedVariables;
 use proto::reuse::{JobKey, ReuseStage};
 use proto::{Collection, GroupSpec, JobId, JobState};
 use rules::storage::output_replication::JobArtifacts;
 
+use super::hub::HubSurvey;
 use super::keys::GroupKeys;
 use super::misses::{self, ReadableJobs};
 use super::outside::OutsideSurvey;
+use super::traces::read_list;
+use super::{python, shells};
+use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::environments::installed::{InstalledSurvey, connected};
-use crate::jobs::environments::node_variables::{self, VariableSurvey};
+use crate::jobs::environments::node_variables::VariableSurvey;
 
 /// For each [`JobKey::shelf`], the ids of the jobs that have found no result.
 const JOBS: Collection<String> = Collection::plain("reuse/jobs");
@@ -90,6 +96,11 @@ async fn is_slower(jobs: &Jobs, (twin, theirs): (JobId, &GroupSpec), spec: &Grou
     Ok(!is_prepared && !view.preparing.contains_key(&twin))
 }
 
+async fn shell_of(jobs: &Jobs, spec: &GroupSpec) -> Option<Shell> {
+    let shell = shells::of_job(jobs, spec).await;
+    shell.inspect_err(|error| tracing::info!(%error, "cannot compare the variables of a shell")).ok()?
+}
+
 /// How a listed job compares with a new one, as far as its record shows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Likeness {
@@ -108,6 +119,9 @@ pub(super) struct ResultSearch<'a> {
     installed: InstalledSurvey,
     variables: VariableSurvey,
     outside: OutsideSurvey,
+    hub: HubSurvey,
+    /// `None` if no reachable node has it.
+    shell: Option<Shell>,
 }
 
 impl<'a> ResultSearch<'a> {
@@ -117,7 +131,9 @@ impl<'a> ResultSearch<'a> {
         let readers = ReadableJobs::new(jobs, keys.spec)?;
         let installed = InstalledSurvey::default();
         let variables = VariableSurvey::default();
-        Ok(Self { jobs, keys, spec: keys.spec, readers, installed, variables, outside: OutsideSurvey::default() })
+        let (outside, hub) = (OutsideSurvey::default(), HubSurvey::default());
+        let shell = shell_of(jobs, keys.spec).await;
+        Ok(Self { jobs, keys, spec: keys.spec, readers, installed, variables, outside, hub, shell })
     }
 
     async fn compare(&self, key: &JobKey, record: &JobRecord) -> Likeness {
@@ -162,7 +178,10 @@ impl<'a> ResultSearch<'a> {
 
     /// The newest result counts, so a rerun replaces an earlier one.
     pub(super) async fn find(&mut self, job: JobId, key: &JobKey) -> Result<Finding, NodeError> {
-        let (mut twins, mut why, mut is_futile) = (Vec::new(), None, false);
+        // An equal job that is not traced either leaves no result that this one could take.
+        let is_untraced = obstacle_to_tracing(self.spec, false).is_some();
+        let (mut twins, mut why, mut is_futile) =
+            (Vec::new(), None, is_untraced && !self.keys.declared.allow_untraced());
         if self.spec.options.cache == Some(false) {
             return Ok(Finding::Nothing { twins, why: "it was asked to run again".to_owned() });
         }
@@ -192,13 +211,16 @@ impl<'a> ResultSearch<'a> {
                 is_futile = true;
                 effect
             } else if record.outcome.is_none() {
+                if self.change_of_shell(other, &theirs, &self.keys.all_variables, None).await.is_some() {
+                    continue;
+                }
                 twins.extend(stage.map(|stage| (other, stage)));
                 why =
                     why.or(stage.is_none().then(|| format!("the equal job {other} cannot start, or is being stopped")));
                 continue;
             } else if let Some(flaw) = self.flaw(other, &record).await? {
                 flaw
-            } else if let Some(change) = self.change_on_nodes(other, &theirs, &record).await? {
+            } else if let Some(change) = self.change_around(other, &theirs, &record).await? {
                 why.get_or_insert(change);
                 continue;
             } else {
@@ -216,7 +238,47 @@ impl<'a> ResultSearch<'a> {
         let (why, nearest) = misses::explain(&self.readers, self.keys, key, near).await?;
         let Some(job) = nearest.filter(|_| why.contains(misses::HAS_RESULT)) else { return Ok(why) };
         let Some((theirs, record)) = self.readers.get(job)? else { return Ok(why) };
-        Ok(self.change_on_nodes(job, &theirs, &record).await?.unwrap_or(why))
+        Ok(self.change_around(job, &theirs, &record).await?.unwrap_or(why))
+    }
+
+    async fn change_of_shell(
+        &self,
+        job: JobId,
+        theirs: &GroupSpec,
+        counted: &CountedVariables,
+        walk: Option<&str>,
+    ) -> Option<String> {
+        match (&self.shell, &shell_of(self.jobs, theirs).await) {
+            (Some(own), Some(theirs)) => shells::difference([own, theirs], counted, (job, walk)),
+            _ => Some(format!("no node could compare its variables with those of job {job}")),
+        }
+    }
+
+    /// Why the new job would find other variables, other data or another Hub than an equal job has found.
+    async fn change_around(
+        &mut self,
+        job: JobId,
+        theirs: &GroupSpec,
+        record: &JobRecord,
+    ) -> Result<Option<String>, NodeError> {
+        let trace = TraceSummary::of(record);
+        let complete = trace.as_ref().filter(|trace| trace.doubt.is_none());
+        let counted = match complete {
+            Some(trace) => match read_list(self.jobs, trace.variables).await {
+                Ok(list) => CountedVariables::from_list(&list),
+                Err(error) => return Ok(Some(format!("the trace of job {job} cannot be read: {error}"))),
+            },
+            None => self.keys.all_variables.clone(),
+        };
+        let walk = complete.map_or(Some(NO_END), |trace| trace.walk.as_deref());
+        if let Some(change) = self.change_of_shell(job, theirs, &counted, walk).await {
+            return Ok(Some(change));
+        }
+        if let Some(change) = self.change_on_nodes(job, theirs, record, &counted).await? {
+            return Ok(Some(change));
+        }
+        let (Some(trace), Some(shell)) = (trace, &self.shell) else { return Ok(None) };
+        Ok(self.hub.change(self.jobs, (self.spec, &shell.values), job, trace.hub).await)
     }
 
     /// Why no node would give the new job the variables and the data that an equal job had.
@@ -225,12 +287,10 @@ impl<'a> ResultSearch<'a> {
         job: JobId,
         theirs: &GroupSpec,
         record: &JobRecord,
+        counted: &CountedVariables,
     ) -> Result<Option<String>, NodeError> {
         let keys = self.keys;
-        let trace = TraceSummary::of(record).filter(|trace| trace.doubt.is_none());
-        let is_named =
-            |name: &str| trace.as_ref().map_or_else(|| keys.named.contains(name), |it| it.named.contains(name));
-        Ok(match self.variables.equal_nodes(self.jobs, self.spec, record, is_named).await? {
+        Ok(match self.variables.equal_nodes(self.jobs, self.spec, record, counted).await? {
             Ok(mut nodes) => {
                 // A node that runs all jobs under one account has the home of the colleague, whoever submits.
                 if theirs.user != self.spec.user
@@ -238,11 +298,10 @@ impl<'a> ResultSearch<'a> {
                 {
                     nodes = vec![keys.submitter];
                 }
-                self.outside.change(self.jobs, (self.spec, nodes), (job, record)).await
+                let python = python::question(self.spec, self.shell.as_ref().and_then(|shell| shell.python.as_ref()));
+                self.outside.change(self.jobs, (self.spec, python, nodes), (job, record)).await
             }
-            Err(Some(name)) if name == "USER" => {
-                Some(format!("job {job} has used the name or the home of another account"))
-            }
+            Err(Some(name)) if name == "USER" => Some(super::outside::of_other_account(job)),
             Err(Some(name)) => Some(format!("the variable {name} of its node or account differs from job {job}")),
             Err(None) => Some(format!("no node could compare its variables with those of job {job}")),
         })
@@ -261,10 +320,9 @@ impl<'a> ResultSearch<'a> {
         if let Some(flaw) = self.flaw_of_result(job, record).await? {
             return Ok(Some(flaw.to_owned()));
         }
-        let is_observed = TraceSummary::of(record).is_some_and(|trace| trace.doubt.is_none());
-        let unseen = named_outside(self.spec, &self.keys.files.manifest).filter(|_| !is_observed);
-        let cause = doubt(record).map(|why| format!(" (it {why})")).unwrap_or_default();
-        Ok(unseen.map(|input| format!("has no complete trace{cause}, so a change of {input} would go unnoticed")))
+        let ended_unix_ms = record.counted().and_then(|(_, it)| it.finished.as_ref()).map_or(0, |it| it.ended_unix_ms);
+        let outside = named_outside(self.spec, &self.keys.files.manifest);
+        Ok(self.keys.declared.doubt_about(record, unix_ms().saturating_sub(ended_unix_ms), outside))
     }
 
     async fn flaw_of_result(&mut self, job: JobId, record: &JobRecord) -> Result<Option<&'static str>, NodeError> {
@@ -276,9 +334,6 @@ impl<'a> ResultSearch<'a> {
             |trace: TraceSummary| record.counted().is_some_and(|(key, _)| key.id(job) != trace.attempt);
         if record.rival_success().is_some() || TraceSummary::of(record).is_some_and(is_of_other_copy) {
             return Ok(Some("has completed on both sides of an outage, with different outputs"));
-        }
-        if node_variables::recorded(record).is_none() {
-            return Ok(Some("has run on a release before 0.6.0, which did not record all that counts"));
         }
         if !self.installed.agrees(self.jobs, self.spec, record).await? {
             return Ok(Some("had another Python or other packages than the nodes have now"));
