@@ -20,7 +20,7 @@ pub struct StartServiceRequest {
     pub settings: ServiceSettingsRequest,
 }
 
-/// What the replicas run. In an update, everything that is absent is taken from the newest revision.
+/// What the replicas run. In an update, everything that is absent is taken from the newest revision that serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RevisionRequest {

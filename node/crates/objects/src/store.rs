@@ -111,7 +111,7 @@ impl Objects {
             StoreKind::File => {
                 let dir = place.directory().unwrap_or_default();
                 std::fs::create_dir_all(&dir).map_err(|error| StorageError::new(place, Why::Disk(error)))?;
-                LocalFileSystem::new_with_prefix(dir).map(|store| Arc::new(store) as Opened)
+                LocalFileSystem::new_with_prefix(dir).map(|store| Arc::new(store.with_fsync(true)) as Opened)
             }
             StoreKind::S3 => clouds::s3(&self.stores.credentials, place, retries),
             StoreKind::Gs => clouds::gs(&self.stores.credentials, place, retries),

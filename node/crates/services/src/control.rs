@@ -196,10 +196,12 @@ fn names_again(request: &UpdateServiceRequest, kind: AssetKind) -> bool {
         || request.options.iter().any(|word| word.starts_with(&format!("--{kind}=")))
 }
 
-/// The revision from which an update starts. Fails if the update names one that was replaced meanwhile.
+/// The revision from which an update starts: the newest that gets requests. Fails if the update names one that was replaced meanwhile.
 fn base_revision(stored: &StoredService, based_on: Option<RevisionId>) -> Result<Option<&Revision>, ApiError> {
     let Some(RevisionId { number, created_unix_ms }) = based_on else {
-        return Ok(stored.revisions.values().next_back());
+        let target = stored.service.target(&stored.state);
+        let newest = target.into_keys().chain(stored.service.shadow).max();
+        return Ok(newest.and_then(|number| stored.revisions.get(&number)).or(stored.revisions.values().next_back()));
     };
     let base = stored.revisions.get(&number).filter(|revision| revision.created_unix_ms == created_unix_ms);
     if base.is_some() && stored.service.runs_only(&stored.state, number) {

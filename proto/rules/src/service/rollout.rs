@@ -44,7 +44,9 @@ impl Service {
         let mut serving = if state.shares.is_empty() { self.target(state) } else { state.shares.clone() };
         serving.retain(|&revision, _| state.failure(revision).is_none() && !self.is_rejected(state, revision));
         let shadowed = super::main_revision(&serving).filter(|_| shadow.is_some());
-        self.previous = loses_most(&serving, &traffic).or(shadowed).or(self.previous);
+        // A canary whose share is lowered does not become the way back.
+        let stays = self.previous.filter(|previous| traffic.len() > 1 && traffic.contains_key(previous));
+        self.previous = stays.or_else(|| loses_most(&serving, &traffic)).or(shadowed).or(self.previous);
         (self.traffic, self.shadow, self.generation) = (traffic, shadow, unix_ms.max(self.generation + 1));
     }
 }
@@ -272,6 +274,14 @@ mod tests {
         assert_eq!(after(&state, [(1, 60), (3, 40)].into()), (Some(2), 2));
         state.rejected.insert(1, Rejection { generation: 1, reason: String::new() });
         assert_eq!(after(&state, [(3, 100)].into()), (Some(2), 2));
+    }
+
+    #[test]
+    fn a_lowered_canary_is_not_the_fallback() {
+        let state = ServiceState { shares: [(1, 50), (2, 50)].into(), ..ServiceState::default() };
+        let mut service = Service { previous: Some(1), ..service() };
+        service.set_traffic(&state, [(1, 90), (2, 10)].into(), None, 0);
+        assert_eq!(service.previous, Some(1));
     }
 
     #[test]
