@@ -84,7 +84,11 @@ pub(crate) async fn run(words: &[String]) -> Result<u8, String> {
     let code = tokio::select! {
         code = work => code?,
         () = stop => BY_TERM,
-        () = keeper.ended.notified() => return Ok(keeper.exit_code.get().copied().unwrap_or(0)),
+        () = keeper.ended.notified() => {
+            // The script must not run its next line. It may have ended already.
+            let _ = script.get().copied().and_then(raw_pid).map(|pid| kill_process(pid, Signal::KILL));
+            return Ok(keeper.exit_code.get().copied().unwrap_or(0));
+        }
     };
     // A shell ends at once, but its tasks need the grace period. The node limits this time.
     if keeper.is_stopping.load(Ordering::Relaxed) {

@@ -70,7 +70,7 @@ mod tests {
             assert_eq!(until(&text), Ok(soon), "{text}");
         }
         assert!(until("90m").is_ok_and(|at| at.abs_diff(soon) <= 120_000));
-        for wrong in ["2020-01-01 10:00", "4:00", "4", "@x", "soon", "", "@99999999999999999"] {
+        for wrong in ["2020-01-01 10:00", "25:00", "4", "@x", "soon", "", "@99999999999999999"] {
             assert!(until(wrong).is_err(), "{wrong}");
         }
     }
