@@ -115,7 +115,7 @@ def _other_field(field: "Any") -> property:
     def read(status: "Any") -> "Any":
         frame = caller()
         if frame is not None and not is_installed(frame.f_code.co_filename):
-            _report_time(status, frame)
+            hint("attributes", str(tuple.__getitem__(status, 1)))
         return field.__get__(status)
 
     return property(read)

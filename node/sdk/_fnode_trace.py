@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from typing import Any
 
 _OF_LIBRARIES = frozenset(["ctypes.dlopen", "ctypes.dlsym", "ctypes.dlsym/handle", "import"])
-_EVENTS = _OF_LIBRARIES | {"os.listdir", "os.scandir", "os.mkdir"}
+_OF_ATTRIBUTES = ("os.getxattr", "os.listxattr")
+_EVENTS = _OF_LIBRARIES | {"os.listdir", "os.scandir", "os.mkdir", *_OF_ATTRIBUTES}
 # The installed modules and their functions that list a directory for modules, or for the metadata of packages.
 _IMPORTERS = {
     ("_frozen_importlib_external", "_fill_cache"),
@@ -112,6 +113,9 @@ def _audit(event: str, arguments: "tuple[Any, ...]") -> None:
     module = str(caller.f_globals.get("__name__"))
     if event in _OF_LIBRARIES:
         _fnode_reads.on_library(event, arguments, caller)
+    elif event in _OF_ATTRIBUTES:
+        if not is_installed(caller.f_code.co_filename) and os.path.exists(arguments[0]):
+            hint("attributes", str(os.stat(arguments[0]).st_ino))
     elif not is_installed(caller.f_code.co_filename):
         return
     elif event != "os.mkdir":

@@ -17,6 +17,7 @@ pub mod dependency;
 pub mod destination;
 pub mod directory;
 pub mod ending;
+pub mod experiment;
 pub mod history;
 pub mod image;
 pub mod injected_bug;

@@ -105,7 +105,7 @@ def tasks():
 
 def ours(program, method, parameters, regret, seeds):
     """The regret of each trial, for each seed."""
-    common = {"method": method, "metric": "regret", "max_trials": TRIALS, "parameters": parameters}
+    common = {"method": method, "metric": {"name": "regret", "goal": "minimize"}, "max_trials": TRIALS, "parameters": parameters}
     rounds = []
     with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as search:
         print(json.dumps([{**common, "seed": seed} for seed in seeds]), file=search.stdin, flush=True)

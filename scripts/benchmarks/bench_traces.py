@@ -33,10 +33,11 @@ for at in range(int(sys.argv[2])):
     os.makedirs(f"{sys.argv[1]}/{at // 1000}", exist_ok=True)
     numpy.save(f"{sys.argv[1]}/{at // 1000}/{at}.npy", numpy.full((3, 32, 32), at % 256, "uint8"))
 """
-# The end of a program that prints the CPU time of its whole process, and of its tracer.
-CPU_TIME = """import time
+# The end of a program that prints the CPU time of its whole process, of its children, and of its tracer.
+CPU_TIME = """import os, time
 tracer = int(open("/proc/self/status").read().partition("TracerPid:")[2].split()[0])
-print(time.process_time() + (time.clock_gettime((~tracer << 3) | 2) if tracer else 0))
+children = os.times().children_user + os.times().children_system
+print(time.process_time() + children + (time.clock_gettime((~tracer << 3) | 2) if tracer else 0))
 """
 PATHS = """import os, sys
 for at in range(int(sys.argv[1])):
@@ -70,6 +71,7 @@ def libraries(bench: Bench) -> Iterator[Figure]:
         tasks = {
             "`import torch, transformers`": IMPORTS,
             f"a job that loads {files:,} small files with a `DataLoader`": LOADER,
+            "the same job with four loader processes": LOADER.replace("batch_size=64", "batch_size=64, num_workers=4"),
         }
         for task, code in tasks.items():
             # The first run compiles the modules.

@@ -33,7 +33,7 @@ done
 SERVER = "exec python3 -m http.server $PORT --bind 127.0.0.1"
 FILES = {
     "train.sh": TRAINING,
-    "sweep.yaml": "command: sh train.sh ${x}\nmetric: loss\nmax_trials: 9\nmax_concurrent: 2\nparameters:\n  x: {min: 0, max: 99}\n",
+    "sweep.yaml": "command: sh train.sh ${x}\nmetric: {name: loss, goal: minimize}\nmax_trials: 9\nmax_concurrent: 2\nparameters:\n  x: {min: 0, max: 99}\n",
     "pipeline.yaml": "name: steps\nsteps:\n  step:\n    command: sh train.sh\n    cpus: 0.05\n",
 }
 DEAF = "table inet deaf {\n chain input {\n type filter hook input priority filter\n iifname eth0 drop\n }\n}\n"

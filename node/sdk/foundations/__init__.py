@@ -68,6 +68,7 @@ if TYPE_CHECKING:
     from ._jobs.data_frames import get_metrics_for_all_jobs
     from ._jobs.deployment import Deployment, JobStatus, wait_on_deployment_set
     from ._jobs.queue import archive_jobs, cancel_queued_jobs, get_queued_jobs
+    from ._jobs.results_table import get_results
     from ._jobs.submit import deploy, submit
     from ._process.end import end_job
     from ._stages.context import context_aware
@@ -117,6 +118,7 @@ _NAMES = {
     "_jobs.data_frames": ("get_metrics_for_all_jobs",),
     "_jobs.deployment": ("Deployment", "JobStatus", "wait_on_deployment_set"),
     "_jobs.queue": ("archive_jobs", "cancel_queued_jobs", "get_queued_jobs"),
+    "_jobs.results_table": ("get_results",),
     "_jobs.submit": ("deploy", "submit"),
     "_process.end": ("end_job",),
     "_stages.context": ("context_aware",),

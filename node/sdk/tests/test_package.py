@@ -30,7 +30,7 @@ PUBLIC = """
     pipelines
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
     checkpoint_complete Executor
-    Sweep Trial checkpoint_dir get_sweep report sweep tune CommandError ServiceError datasets models services schedules
+    Sweep Trial checkpoint_dir get_results get_sweep report sweep tune CommandError ServiceError datasets models services schedules
 """
 
 

@@ -144,18 +144,16 @@ class Records(TracedCase):
 
     @pytest.mark.thorough
     def test_a_call_whose_success_is_the_answer_depends_on_what_it_has_found(self):
-        root, folder = self.project({"a": "one"}), Path(tempfile.mkdtemp(dir="/tmp"))
-        self.addCleanup(shutil.rmtree, folder)
-        (folder / "full").mkdir()
-        (folder / "full/a").touch()
+        root = self.project({"a": "one"})
+        self.lab.run("a", "run", "--", "sh", "-c", "mkdir /tmp/full; touch /tmp/full/a", cwd=root)
         for call, change in [
-            (f"os.mkdir('{folder}/new')", lambda: None),
-            (f"os.symlink('a', '{folder}/link')", lambda: None),
-            (f"os.rmdir('{folder}/full')", (folder / "full/a").unlink),
+            ("os.mkdir('/tmp/new')", "true"),
+            ("os.symlink('a', '/tmp/link')", "true"),
+            ("os.rmdir('/tmp/full')", "rm /tmp/full/a"),
         ]:
-            command = ["python3", "-c", f"import os\ntry: {call}\nexcept OSError: print('failed')"]
+            command = ["python3", "-c", f"import os\ntry: {call}\nexcept OSError as error: print(error)"]
             first = self.run_in(root, *command).stdout
-            change()
+            self.lab.run("a", "run", "--", "sh", "-c", change, cwd=root)
             self.assertNotEqual(self.run_in(root, *command).stdout, first, call)
 
     @pytest.mark.thorough
@@ -216,3 +214,18 @@ class Network(TracedCase):
         socket.create_connection(("127.0.0.1", int(until(lambda: self.lab.run("a", "logs", job))))).close()
         self.lab.run("a", "wait", job)
         self.assertIn("a client at its port", self.lab.run("a", "submit", "--dry-run", *command))
+
+
+class PrivateValues(TracedCase):
+    def test_a_result_with_a_token_is_not_passed_on(self):
+        root = self.project({"a.py": "import os; print(os.environ['HF_TOKEN'], file=open('out', 'w'))"})
+        for token in "hf_ofAda123456789", "hf_ofBob123456789":
+            self.run_in(root, "python3", "a.py", HF_TOKEN=token)
+            self.assertEqual((root / "out").read_text(), token + "\n")
+
+    def test_the_reason_of_a_miss_has_the_name_of_a_variable_for_its_value(self):
+        root, folder = self.project({"a": "one"}), Path(tempfile.mkdtemp(dir=self.lab.shared))
+        command = "python3", "-c", "import os; print(os.path.exists(os.environ['PLACE'] + '/f'))"
+        self.run_in(root, *command, PLACE=str(folder))
+        (folder / "f").touch()
+        self.assertIn("because $PLACE/f differs", self.run_in(root, *command, PLACE=str(folder)).stderr)

@@ -140,7 +140,15 @@ class Sweeps(LoggerCase):
         """)
         scheduler = {"type": "asha", "max_step": 2, "resume": False}
         self.write(
-            "sweep.yaml", json.dumps({**GRID, "parameters": {"x": [1]}, "metric": "loss", "early_terminate": scheduler})
+            "sweep.yaml",
+            json.dumps(
+                {
+                    **GRID,
+                    "parameters": {"x": [1]},
+                    "metric": {"name": "loss", "goal": "minimize"},
+                    "early_terminate": scheduler,
+                }
+            ),
         )
         self.ok("sweep", "start", "sweep.yaml", "--name", "search", "--node", "b", *self.variables)
         until(lambda: self.lab.json("a", "sweep", "trials", "search")["trials"][0]["reports"][1:], "the last milestone")
@@ -156,7 +164,12 @@ class Sweeps(LoggerCase):
         for script, warns in [(loop.format(saving), False), (loop.format(":"), True), ("python3 train.py", True)]:
             with self.subTest(script):
                 self.write("train.sh", script)
-                definition = {**GRID, "command": "sh train.sh ${x}", "parameters": {"x": [1]}, "metric": "loss"}
+                definition = {
+                    **GRID,
+                    "command": "sh train.sh ${x}",
+                    "parameters": {"x": [1]},
+                    "metric": {"name": "loss", "goal": "minimize"},
+                }
                 (trial,) = self.sweep({**definition, "early_terminate": {"type": "asha", "max_step": 3}})
                 texts = [self.ok("logs", trial["job"]), self.ok("sweep", "show", trial["job"].split("/")[0])]
                 self.assertEqual([trial["step"], *("from zero" in text for text in texts)], [3, warns, warns], texts)

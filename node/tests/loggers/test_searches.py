@@ -16,12 +16,25 @@ class Searches(LoggerCase):
     def test_each_combination_runs_once(self):
         for method in ("bayes", "random"):
             space = {"x": [1, 2, 3], "y": ["a", 0.5]}
-            trials = self.sweep({**GRID, "method": method, "metric": "loss", "parameters": space, "max_concurrent": 2})
+            trials = self.sweep(
+                {
+                    **GRID,
+                    "method": method,
+                    "metric": {"name": "loss", "goal": "minimize"},
+                    "parameters": space,
+                    "max_concurrent": 2,
+                }
+            )
             self.assertCountEqual([tuple(it["params"].values()) for it in trials], itertools.product(*space.values()))
 
     def test_a_misspelt_objective_stops_the_sweep(self):
         for count, state in ((2, "completed"), (30, "failed")):
-            self.write("sweep.yaml", json.dumps({**GRID, "metric": "los", "parameters": {"x": list(range(count))}}))
+            self.write(
+                "sweep.yaml",
+                json.dumps(
+                    {**GRID, "metric": {"name": "los", "goal": "minimize"}, "parameters": {"x": list(range(count))}}
+                ),
+            )
             ended = self.fnode("sweep", "start", "sweep.yaml", "--wait", "--json")
             sweep = json.loads(ended.stdout)
             self.assertEqual(
@@ -34,11 +47,13 @@ class Searches(LoggerCase):
 
     def test_reused_trials_have_their_objective(self):
         for _ in range(2):
-            trials = self.sweep({**GRID, "metric": "loss", "parameters": {"x": list(range(7))}}, "--cache")
+            trials = self.sweep(
+                {**GRID, "metric": {"name": "loss", "goal": "minimize"}, "parameters": {"x": list(range(7))}}, "--cache"
+            )
             self.assertEqual([trial["value"] for trial in trials], [x + 0.5 for x in range(7)])
 
     def test_a_suffix_names_a_statistic_unless_it_is_a_part_of_a_name(self):
-        (trial,) = self.sweep({**GRID, "metric": "loss.max", "parameters": {"x": [1]}})
+        (trial,) = self.sweep({**GRID, "metric": {"name": "loss.max", "goal": "minimize"}, "parameters": {"x": [1]}})
         self.assertEqual(trial["value"], 7)
         self.write("trial.sh", "exec python3 train.py $1")
         self.script("""

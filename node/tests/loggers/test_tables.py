@@ -202,7 +202,10 @@ class Tables(LoggerCase):
 
     def test_a_sweep_names_the_trials_that_lack_its_objective(self):
         self.write("train.sh", '[ "$1" = 2 ] || printf "epoch,loss\\n0,$1\\n" > metrics.csv')
-        self.write("s.yaml", "command: sh train.sh ${x}\nmetric: loss\nparameters: {x: [1, 2, 3]}\nmethod: grid\n")
+        self.write(
+            "s.yaml",
+            "command: sh train.sh ${x}\nmetric: {name: loss, goal: minimize}\nparameters: {x: [1, 2, 3]}\nmethod: grid\n",
+        )
         self.assertIn('trial 1 completed without "loss"', self.ok("sweep", "start", "s.yaml", "--wait"))
 
     def test_what_a_job_has_loaded_and_written_back_is_not_its_result(self):
@@ -354,7 +357,8 @@ class Tables(LoggerCase):
                 time.sleep(0.1)
         """)
         definition = {"command": ["python3", "train.py", "${x}"], "method": "grid", "parameters": {"x": [1, 2]}}
-        definition.update(metric="val/all/loss", max_concurrent=1, early_terminate={"type": "hyperband", "min_iter": 1})
+        definition["metric"] = {"name": "val/all/loss", "goal": "minimize"}
+        definition.update(max_concurrent=1, early_terminate={"type": "hyperband", "min_iter": 1})
         trials = self.sweep(definition)
         found = [(trial["state"], trial["value"]) for trial in trials]
         self.assertEqual(found, [("completed", 1), ("pruned", 2)], json.dumps(trials))

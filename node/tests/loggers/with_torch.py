@@ -72,7 +72,13 @@ class Writers(LoggerCase):
                     gate("never")
         """)
         definition = {"command": ["python3", "train.py", "${x}"], "method": "grid", "parameters": {"x": [1, 2]}}
-        trials = self.sweep({**definition, "metric": "loss", "early_terminate": {"type": "asha", "max_step": 3}})
+        trials = self.sweep(
+            {
+                **definition,
+                "metric": {"name": "loss", "goal": "minimize"},
+                "early_terminate": {"type": "asha", "max_step": 3},
+            }
+        )
         found = [(trial["state"], trial["value"]) for trial in trials]
         self.assertEqual(found, [("completed", 1.125), ("pruned", 2.25)], json.dumps(trials))
         self.assertEqual(self.curve(trials[0]["job"], "loss"), [(10, 1.5), (20, 1.25), (30, 1.125)])

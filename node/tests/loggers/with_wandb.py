@@ -245,7 +245,12 @@ class Sweeps(LoggerCase):
             ("env OMP_NUM_THREADS=1 python3 trainer.py",),
         ):
             with self.subTest(command):
-                definition = {"command": command.split(), "method": "grid", "metric": "loss", "parameters": parameters}
+                definition = {
+                    "command": command.split(),
+                    "method": "grid",
+                    "metric": {"name": "loss", "goal": "minimize"},
+                    "parameters": parameters,
+                }
                 (trial,) = self.sweep(definition, *options)
                 self.assertEqual((trial["state"], trial["value"]), ("completed", 0.1), self.ok("logs", trial["job"]))
                 self.ok("job", "get", trial["job"], "--to", to := self.lab.base / "got" / trial["job"])
@@ -263,7 +268,7 @@ class Sweeps(LoggerCase):
                     wandb.log({"loss": wandb.config.lr / epoch})
                 return wandb.config.lr / 2
             if __name__ == "__main__":
-                sweep = foundations.sweep(train, {"lr": [0.1]}, search="grid", objective="loss", env=ENV)
+                sweep = foundations.sweep(train, {"lr": [0.1]}, search="grid", objective="loss", goal="minimize", env=ENV)
                 print(sweep.wait().trials()[0].job.job_name())
         """.replace("ENV", repr(dict(variable.split("=", 2)[1:] for variable in self.variables)))
         )
@@ -323,7 +328,8 @@ class Sweeps(LoggerCase):
                     run.log({"loss": run.config.x + 1 / epoch}, step=100 * epoch)
         """)
         definition = {"command": ["python3", "-u", "train.py"], "method": "grid", "parameters": {"x": [1, 2]}}
-        definition.update(metric="loss", max_concurrent=1, early_terminate={"type": "hyperband", "min_iter": 2})
+        definition["metric"] = {"name": "loss", "goal": "minimize"}
+        definition.update(max_concurrent=1, early_terminate={"type": "hyperband", "min_iter": 2})
         trials = self.sweep(definition)
         found = [(trial["state"], trial["step"], trial["value"]) for trial in trials]
         self.assertEqual(found, [("completed", 300, 1 + 1 / 3), ("pruned", 200, 2.5)], json.dumps(trials))

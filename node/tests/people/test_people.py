@@ -201,7 +201,7 @@ class TwoNodes(Lab):
     def fill_project(self):
         """Creates objects of all kinds. Returns values for the parameters of paths, and the id of an MLflow run."""
         self.write("code/data.txt", MARK)
-        self.write("code/sweep.yaml", "command: echo zebra\nmetric: loss\nmethod: grid\nparameters:\n  x: [1]\n")
+        self.write("code/sweep.yaml", "command: echo zebra\nmetric: {name: loss, goal: minimize}\nmethod: grid\nparameters:\n  x: [1]\n")
         self.write("code/line.yaml", "name: zebra\nproject: secret\nsteps:\n  a:\n    command: echo zebra\n")
         os.chdir("code")
         ada = {"who": "ada"}
@@ -531,7 +531,7 @@ class OneNode(Lab):
         parent = self.submit("ada", "open", gpus=9, inputs=closed)
         self.refused("only use project open", "POST", f"/jobs/{parent}/parts", part, who="ci")
 
-        definition = {"method": "random", "max_trials": 1, "metric": "loss", "parameters": {"p": [1, 2]}}
+        definition = {"method": "random", "max_trials": 1, "metric": {"name": "loss", "goal": "minimize"}, "parameters": {"p": [1, 2]}}
         sweep = self.ok("POST", "/sweeps", {"definition": definition, "job": job("vision", gpus=9)}, who="ada")["id"]
         self.refused("permissions of ada", "POST", f"/sweeps/{sweep}/extend", {"trials": 1}, who="wil")
 

@@ -30,7 +30,10 @@ fn node() -> Node {
 /// Writes a project whose trials run `script` with the parameter `x`. Returns the arguments that start it as `s`.
 fn project(node: &Node, script: &str, definition: &str) -> [&'static str; 4] {
     let shared = node.file("");
-    let job = format!("name: s\ncommand: sh trial.sh ${{x}}\nenv: {{SHARED: '{}'}}\nmetric: loss", shared.display());
+    let job = format!(
+        "name: s\ncommand: sh trial.sh ${{x}}\nenv: {{SHARED: '{}'}}\nmetric: {{name: loss, goal: minimize}}",
+        shared.display()
+    );
     write(&node.file("sweep.yaml"), &format!("{job}\n{definition}\n"));
     write(&node.file("project/trial.sh"), script);
     ["sweep", "start", "sweep.yaml", "project"]

@@ -59,7 +59,12 @@ class Levers(cases.Nodes):
         """A sweep in which trial N writes the file NAME-N, and ends when `go` or NAME-N-go exists."""
         mark = f"{name}-$FNODE_TRIAL"
         script = f"cd {self.shared()}; touch {mark}; until test -e go -o -e {mark}-go; do sleep 0.05; done"
-        search = {"method": method, "metric": "loss", "max_trials": trials, "parameters": {"x": list(range(trials))}}
+        search = {
+            "method": method,
+            "metric": {"name": "loss", "goal": "minimize"},
+            "max_trials": trials,
+            "parameters": {"x": list(range(trials))},
+        }
         self.write("sweep.json", json.dumps({**search, "command": ["sh", "-c", script]}))
         arguments = ("sweep", "start", "sweep.json", "--name", name, "--project", "p", "--cpus", "0.1", *options)
         return self.json(who, *arguments)["id"]

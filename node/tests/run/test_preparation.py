@@ -49,11 +49,13 @@ class WithNode(Anywhere, desk_case.DeskCase):
             json.loads(self.fnode("--json", "show", done.stdout.split()[-1]).stdout)["env"], {"MKL_CBWR": "AUTO"}
         )
 
-    def test_a_sweep_names_a_parameter_that_its_command_fixes(self):
+    def test_a_sweep_is_refused_if_its_command_fixes_a_parameter(self):
         self.write({"sweep.yaml": '{"command": ["echo", "${args}"], "parameters": {"lr": {"values": [1, 2]}}}'})
         start = "sweep", "start", "sweep.yaml", "--cpus=0.1"
         self.assertNotIn("in every trial", self.fnode(*start).stderr)
-        self.assertIn("gives it 3 in every trial", self.fnode(*start, "--", "echo", "${args}", "--lr", "3").stderr)
+        self.assertIn(
+            "gives it 3 in every trial", self.fnode(*start, "--", "echo", "${args}", "--lr", "3", code=2).stderr
+        )
 
     def test_earlier_work_is_refused_if_its_headers_have_changed(self):
         self.write({"job.sh": "#!/bin/sh\n#SBATCH --time=5 --output=out\ntrue\n"})

@@ -105,7 +105,7 @@ class Times(TimesCase):
             for newest in "ab":
                 self.by_hand(f"touch -d @1000 a b runs/a runs/b; touch {newest} runs/{newest}")
                 outputs.add(self.sh(plain, *options).stdout)
-                for script in ("cat a b; ls -t a b", "ls -td runs/a runs/b"):
+                for script in ("cat a b; ls -t a b", "ls -td runs/a runs/b") if "--no-trace" not in options else ():
                     self.assertEqual(self.sh(script, *options).stdout, self.by_hand(script), (options, newest))
             self.assertEqual(len(outputs), 1, options)
 

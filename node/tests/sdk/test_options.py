@@ -26,7 +26,7 @@ SETS = [
     "--python=3.10 --active-env",
     "--nodes=2 --separate-directories --chdir=extras --git --writes=made",
     "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
-    "--cache --files=*.txt --metrics=scores.dat",
+    "--cache --cache-ttl=1h --files=*.txt --metrics=scores.dat",
 ]
 COMMAND = ["echo", "$PORT"]
 # What a job shows of its options, in the fields that it had before `options`.

@@ -202,7 +202,7 @@ class Searches(cases.Driver, cases.Nodes):
                 return {"loss": activation(x - 2) + model["size"][0], "size": str(model["size"])}
 
             space = {"x": [1, 2, 5], "model": {"size": [(0, 1)]}, "activation": [abs]}
-            first = foundations.sweep(loss, space, search="grid", objective="loss", name="first").wait()
+            first = foundations.sweep(loss, space, search="grid", objective="loss", goal="minimize", name="first").wait()
             center = first.best.params["x"]
 
             def distance(params):

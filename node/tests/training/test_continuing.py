@@ -183,7 +183,7 @@ class EarlierAttempts(ContinuingCase):
         self.write("trial.sh", f"e=$(cat epoch.txt || echo 0); while [ $((e += 1)) -le 3 ]; do {epoch}; done")
         search = {
             "command": "sh trial.sh ${x}",
-            "metric": "loss",
+            "metric": {"name": "loss", "goal": "minimize"},
             "method": "grid",
             "parameters": {"x": {"values": [1, 2, 3]}},
         }

@@ -30,6 +30,7 @@ EVALUATE = """echo "{\\"auc\\": 0.7$(head -n 1 inputs/train/model.txt), \\"loss\
 class Experiments(NodesCase):
     def setUp(self):
         self.start("a")
+        self.write("fnode.toml", 'maximize = ["auc"]\nminimize = ["loss"]\n')
 
     def answer(self, *argv):
         return self.lab.json("a", *argv, cwd=self.project)
@@ -55,21 +56,23 @@ class Experiments(NodesCase):
             self.write("params.yaml", f"prepare:\n  split: 0.2\ntrain:\n  depth: {depth}\n")
             shown = self.ok("pipeline", "run", "p.yaml", "--name", name, "--wait")
         self.assertRegex(
-            shown, r"previous +pipeline deep.*\nchanged +train.depth 8 → 3\nresult +auc 0.73 \(-0.05, worse\)"
+            shown,
+            r"previous +pipeline deep.*\nchanged +params.yaml:train.depth 8 → 3\nresult +auc 0.73 \(-0.05, worse\)",
         )
         table = self.ok("jobs", "--params", "--metrics", "--sort", "-metric:auc")
         self.assertRegex(
             table,
-            r"^.*STATE +TRAIN.DEPTH +PREPARE.SPLIT +AUC +EVALUATE/LOSS.*\n.* deep +completed +8 .*0.78.*\n.* shallow .* 3 .*0.73.*\n$",
+            r"^.*STATE +PARAMS.YAML:TRAIN.DEPTH +PARAMS.YAML:PREPARE.SPLIT +AUC +EVALUATE/LOSS.*\n.* deep +completed +8 .*0.78.*\n.* shallow .* 3 .*0.73.*\n$",
         )
         self.assertEqual(len(self.answer("jobs", "--params", "--metrics")["jobs"]), 8)
         self.assertRegex(
-            self.ok("jobs", "--where", "param:train.depth = 3 and metric:auc > 0"), r"^JOB.*\n.* shallow .*\n$"
+            self.ok("jobs", "--where", "param:params.yaml:train.depth = 3 and metric:auc > 0"),
+            r"^JOB.*\n.* shallow .*\n$",
         )
         self.assertRegex(self.ok("pipeline", "list"), r"AUC.*\n.*0.73.*\n.*0.78")
         self.assertRegex(
             self.ok("job", "compare", "deep", "shallow"),
-            r"(?s)^WHAT +deep +shallow\nparams.train.depth +8 +3\n.*\n-  depth: 8\n\+  depth: 3",
+            r"(?s)^WHAT +deep +shallow\nparams.params.yaml:train.depth +8 +3\n.*\n-  depth: 8\n\+  depth: 3",
         )
         self.assertRegex(
             self.ok("job", "compare", "deep.evaluate", "shallow.evaluate"),
@@ -77,7 +80,8 @@ class Experiments(NodesCase):
         )
         made = self.answer("model", "show", "trees")["made_by"]
         self.assertEqual(
-            (made["name"], made["metrics"], made["params"]), ("shallow.train", {"loss": 3}, {"train.depth": 3})
+            (made["name"], made["metrics"], made["params"]),
+            ("shallow.train", {"loss": 3}, {"params.yaml:train.depth": 3}),
         )
         self.assertRegex(self.ok("model", "show", "trees"), r"AUC.*\n.*0.7[38] .*\n.*0.7[38] ")
         self.assertRegex(self.ok("cache", "stats"), r"reused jobs +1, which saved")
@@ -107,7 +111,7 @@ class Experiments(NodesCase):
             self.finished(
                 name, "--params", json.dumps({"model": {"enc": {"layers": layers, "width": 8}}}), "--", "true"
             )
-        self.assertRegex(self.ok("job", "show", "three"), r"changed +model.enc.layers 2 → 3\n +net.json edited\n")
+        self.assertRegex(self.ok("job", "show", "three"), r"changed +model.enc.layers 2 → 3\n(?! +net.json)")
         self.assertIn(
             "model.enc.layers = 5 instead of 3", self.ok("job", "edit", "three", "--param", "model.enc.layers=5")
         )
@@ -120,7 +124,10 @@ class Experiments(NodesCase):
     def test_an_inherited_checkpoint_and_an_edit_come_before_the_parameters_that_a_crash_lacks(self):
         self.write("train.py", "open('last.ckpt', 'w').write('weights' * 99); exit(1)")
         self.fnode("run", "python3", "train.py")
-        self.write("train.py", "import foundations\nfor at in range(20): foundations.log_param(f'p{at}', at)\n")
+        self.write(
+            "train.py",
+            "import foundations\nopen('last.ckpt').read()\nfor at in range(20): foundations.log_param(f'p{at}', at)\n",
+        )
         self.ok("run", "python3", "train.py")
         self.assertRegex(self.ok("job", "show"), r"changed +got last.ckpt from an earlier job\n +train.py edited\n")
 
@@ -128,7 +135,8 @@ class Experiments(NodesCase):
         for name, rate, argument, word, flag in ("one", 1, "small", "a", "false"), ("two", 2, "large", "b", "'false'"):
             self.write("net.yaml", f"password: {word}\namp: {flag}\nseed: {2**64 + rate}\n")
             self.ok("run", "--project", "data", "--", "sh", "-c", f"seq {rate} 300 > rows.csv")
-            self.finished(name, "--", "true", argument, "--rate", str(rate))
+            self.write("read.sh", "wc net.yaml rows.csv")
+            self.finished(name, "--", "sh", "read.sh", argument, "--rate", str(rate))
         changed = self.ok("job", "show", "two")
         for line in (
             "rate 1 → 2",
@@ -143,10 +151,11 @@ class Experiments(NodesCase):
         self.write("base.yaml", "depth: 1\nseed: 7\ntrain: {rate: 0.1}\n")
         self.write("deep.yaml", "depth: 9\nseed: 7\n")
         job = self.finished("both", "--", "true", "base.yaml", "deep.yaml", "--rate", "0.5")
-        wanted = {"base.yaml.depth": 1, "deep.yaml.depth": 9, "seed": 7, "train.rate": 0.1, "rate": 0.5}
+        wanted = {"base.yaml:depth": 1, "base.yaml:seed": 7, "base.yaml:train.rate": 0.1, "rate": 0.5}
+        wanted.update({"deep.yaml:depth": 9, "deep.yaml:seed": 7})
         self.assertEqual(self.answer("job", "show", job)["command_params"], wanted)
         self.assertIn(" rate = 0.5", self.ok("job", "show", job))
-        self.assertIn(" both ", self.ok("jobs", "--where", "param:deep.yaml.depth = 9"))
+        self.assertIn(" both ", self.ok("jobs", "--where", "param:deep.yaml:depth = 9"))
 
     def test_the_changed_lines_turn_one_directory_into_the_other(self):
         generator, texts = random.Random(1), [{}, {}]

@@ -151,7 +151,10 @@ class OneNode(ResultsCase):
 
     def test_a_hidden_trial_is_in_no_list_and_is_not_the_best(self):
         self.write("train.sh", 'printf "step,loss\\n0,$1\\n" > log.csv')
-        self.write("sweep.yaml", "command: sh train.sh ${x}\nmethod: grid\nmetric: loss\nparameters: {x: [1, 2, 3]}\n")
+        self.write(
+            "sweep.yaml",
+            "command: sh train.sh ${x}\nmethod: grid\nmetric: {name: loss, goal: minimize}\nparameters: {x: [1, 2, 3]}\n",
+        )
         self.ok("sweep", "start", "sweep.yaml", "--name", "search", "--wait")
         trials = [self.job(f"search/{number}")["id"] for number in range(3)]
         self.ok("job", "archive", trials[0])
@@ -184,7 +187,7 @@ class TwoNodes(ResultsCase):
         self.start("a", "b")
 
     def test_the_origin_of_a_file_is_followed_back_on_any_node(self):
-        self.write("step.sh", 'seq "$1" 300 > "$2"; cp step.sh copy.sh')
+        self.write("step.sh", 'seq "$1" 300 > "$2"; cp step.sh copy.sh; wc /dev/null $3')
         prepare = self.run_job("prepare", "--node", "a", "--", "sh", "step.sh", "1", "rows.txt")
         self.assertEqual(self.answer("dataset", "add", "rows", "rows.txt")["version"]["job"], prepare)
         (self.project / "rows.txt").unlink()

@@ -59,6 +59,9 @@ pub const INTERRUPTED: FieldTag<bool> = FieldTag(36, PhantomData);
 /// A big-endian revision, and the parameters that users have corrected, each as JSON text.
 pub(crate) const CORRECTED_PARAMS: FieldTag<([u8; 8], BTreeMap<String, String>)> = FieldTag(61, PhantomData);
 
+/// A [`crate::experiment::used::UsedFiles`] with its attempt.
+pub(crate) const USED: FieldTag<(crate::AttemptId, [u8; 16], Vec<u32>)> = FieldTag(65, PhantomData);
+
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedFields(BTreeMap<u16, Vec<u8>>);

@@ -103,6 +103,12 @@ impl CountedVariables {
         uses.is_some()
     }
 
+    /// Whether the job may have read a personal token.
+    #[must_use]
+    pub fn may_have_token(&self) -> bool {
+        TOKENS.split(' ').any(|token| self.0.iter().any(|glob| matches_glob(glob, token)))
+    }
+
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         let globs = self.0.iter().map(String::as_str).filter(|it| it.contains('*')).chain(ALWAYS.split(' '));

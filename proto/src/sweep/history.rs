@@ -44,7 +44,7 @@ pub struct PastTrial {
     pub record: TrialRecord,
     /// `None` if its job has no record.
     pub result: Option<TrialResult>,
-    /// Whether a user has archived or deleted it. The search still learns from it.
+    /// Whether a user has archived, deleted or retracted it. The search still learns from it.
     pub is_hidden: bool,
 }
 
@@ -130,7 +130,7 @@ fn read_round<S: TrialSource>(
         if let Member::Index(number) = member {
             let trial = trials.entry(number).or_default();
             trial.result = Some(TrialResult::of(definition, &record));
-            trial.is_hidden = record.marks.is_hidden();
+            trial.is_hidden = record.marks.is_hidden() || record.marks.retraction().is_some();
         }
     })?;
     source.visit_trials(group, &mut |member, record| {

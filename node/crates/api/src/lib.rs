@@ -45,6 +45,8 @@ pub mod pool;
 pub mod project;
 pub mod record;
 pub mod replica;
+pub mod results;
+pub mod retraction;
 pub mod runtime_info;
 pub mod schedule;
 pub mod search;

@@ -68,6 +68,12 @@ pub struct RecordInfo {
     pub bundle: String,
     /// Note that a user wrote.
     pub note: String,
+    /// The labels of the versions that it was given, by names such as `dataset.images`.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub versions: std::collections::BTreeMap<String, String>,
+    /// Id of the job that it resumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resumes: Option<String>,
 }
 
 impl CheckoutInfo {

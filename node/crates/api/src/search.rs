@@ -39,7 +39,7 @@ pub struct SearchRequest {
     /// A column by which jobs are grouped. They are sorted by it first. Empty: no groups.
     pub group: String,
     /// Up to 16 columns by which jobs are grouped. Unlike with `group`, the groups are sorted by their mean in the
-    /// first column of `sort`.
+    /// first column of `sort`. The column `configuration` gives the rows of `POST /results`, and leaves other jobs out.
     pub group_by: Vec<String>,
     /// Up to 200 columns for which each group gets `summaries`.
     pub summarize: Vec<String>,
@@ -58,7 +58,8 @@ pub struct SearchResponse {
     /// Number of matching rows, in total and by state.
     pub counts: Counts,
     /// The values of each job by column. Missing values are left out. The row of the waiting jobs of an array also has
-    /// `waiting`, their number. An archived job has `archived`.
+    /// `waiting`, their number. An archived job has `archived`, a retracted one `retracted`, and `goals` has those of its
+    /// metrics.
     pub rows: Vec<BTreeMap<String, Value>>,
     /// The first 1000 groups, in the order of the rows.
     pub groups: Vec<SearchGroup>,
@@ -82,7 +83,7 @@ pub struct SearchGroup {
     pub summaries: BTreeMap<String, ColumnSummary>,
 }
 
-/// The finite numbers that the jobs of a group have in one column.
+/// The finite numbers that the jobs of a group have in one column. Only completed jobs count, unless they are retracted.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ColumnSummary {
     /// Number of jobs that have such a number.
@@ -90,6 +91,22 @@ pub struct ColumnSummary {
     pub mean: f64,
     /// The sample standard deviation. `null` for a single job.
     pub deviation: Option<f64>,
+}
+
+impl ColumnSummary {
+    /// Uses Welford's method, so equal numbers have exactly their value as the mean. `None` without a finite number.
+    pub fn of(numbers: impl IntoIterator<Item = f64>) -> Option<Self> {
+        let (mut jobs, mut mean, mut squares) = (0_u32, 0.0_f64, 0.0_f64);
+        for number in numbers.into_iter().filter(|number| number.is_finite()) {
+            jobs += 1;
+            let before = mean;
+            // The difference of two large numbers could be infinite.
+            mean += number / f64::from(jobs) - before / f64::from(jobs);
+            squares += (number - before) * (number - mean);
+        }
+        let deviation = (jobs > 1).then(|| (squares / f64::from(jobs - 1)).sqrt());
+        (jobs > 0).then_some(Self { jobs: jobs.into(), mean, deviation })
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -103,6 +120,9 @@ pub struct ColumnInfo {
     /// For a metric with several points, which value the jobs show: `last`, `min`, `max`, `mean`, `first` or `mixed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
+    /// For a metric with a declared goal: 1 if high values are better, and -1 for low ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub goal: Option<i8>,
     /// The smallest number. `null` if no value is a finite number.
     pub min: Option<f64>,
     /// The largest number.

@@ -30,6 +30,7 @@ pub use directories::left_out::is_left_out;
 pub use directories::manifests::{DATA_FILES_MAX, VERSION_FILES_MAX, fits_version, is_small_enough};
 pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped, WrittenTimes, modes_of_job};
 pub use directories::private_files::{DiskPrivacy, SharedPatterns, private_file_sources, tells_private_files};
+pub use directories::reads::ReadWatch;
 pub use directories::scan::PackProgress;
 pub use directories::survey::{DirSurvey, modified_after, survey, survey_data};
 pub use directories::times::{Checkout, is_compiled, time_of_content};

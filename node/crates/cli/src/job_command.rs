@@ -36,8 +36,8 @@ pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) ->
         JobCommand::Keep(args) => {
             jobs::mark(client, &args, |on| MarkRequest { kept: Some(on), ..MarkRequest::default() }, output).await
         }
-        JobCommand::Delete(args) => jobs::delete(client, &args, output).await,
-        JobCommand::Tag(args) => jobs::tag(client, args, output).await,
+        JobCommand::Delete(args) => jobs::tidying::delete(client, &args, output).await,
+        JobCommand::Tag(args) => jobs::tidying::tag(client, args, output).await,
         JobCommand::Note(args) => jobs::note(client, args, output).await,
         JobCommand::Logs(args) => follow::logs(client, &args, output).await,
     }

@@ -17,6 +17,11 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
     if at > now { Err(format!("{} is in the future", date(at))) } else { Ok(at) }
 }
 
+/// An empty variable of a shell must not select everything.
+pub(crate) fn condition(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Err("the condition is empty".to_owned()) } else { Ok(text.to_owned()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

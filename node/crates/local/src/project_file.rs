@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-const NAME: &str = "fnode.toml";
+pub const NAME: &str = "fnode.toml";
 const EXAMPLES: &str = "write cache = true, cache = false or project = \"NAME\", and lists as withhold = [\"NAME\"]";
 
 #[derive(Debug, Default, Deserialize)]
@@ -21,6 +21,9 @@ pub struct ProjectFile {
     pub shared: Vec<String>,
     /// Names and patterns of the modules and environments in batch scripts that the job's own environment replaces.
     pub provided: Vec<String>,
+    /// Names and patterns of the metrics whose high values are better, and of those whose low values are.
+    pub maximize: Vec<String>,
+    pub minimize: Vec<String>,
 }
 
 /// Reads the file in `dir`, or else the nearest one above it. The search ends at the top of the repository, and outside

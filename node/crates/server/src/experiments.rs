@@ -7,8 +7,10 @@ use std::sync::Arc;
 use api::job::experiment::ExperimentInfo;
 use api::job::{JobLine, JobStatus};
 use api::pipeline::{PipelineStatus, StepInfo};
+use api::track::MetricInfo;
 use daemon::{NodeError, NodeHandle};
 use proto::history::record::{GroupRecord, JobRecord};
+use proto::model::statistic::Statistic;
 use proto::model::track::{SYSTEM_PREFIX, Summary};
 use proto::sweep::Definition;
 use proto::{GroupId, GroupSpec, JobId, JobRole, Member};
@@ -153,8 +155,13 @@ impl<'a> ExperimentReader<'a> {
             let mut params = earlier.line.tracking.params;
             params.retain(|name, _| !own_params.contains_key(name) && !line.command_params.contains_key(name));
             add_missing(&mut line.tracking.params, params);
-            add_missing(&mut line.tracking.metrics, earlier.line.tracking.metrics);
+            for (name, metric) in earlier.line.tracking.metrics {
+                line.tracking.metrics.entry(name).and_modify(|later| add_extremes(later, &metric)).or_insert(metric);
+            }
             add_missing(&mut line.tags, earlier.line.tags);
+            if line.retracted.is_empty() {
+                line.retracted = earlier.line.retracted;
+            }
             earlier_jobs.insert(0, earlier.id);
             later = earlier.spec;
         }
@@ -250,7 +257,7 @@ impl<'a> ExperimentReader<'a> {
     }
 
     /// Turns rows of jobs into rows of experiments, in the same order.
-    pub(crate) fn join(&self, lines: Vec<JobLine>) -> Result<Vec<JobLine>, NodeError> {
+    pub(crate) fn join(&self, lines: Vec<JobLine>, has_all_origins: bool) -> Result<Vec<JobLine>, NodeError> {
         let mut resumptions = Resumptions::default();
         let (mut joined, mut covered) = (Vec::new(), BTreeSet::new());
         for line in lines {
@@ -268,11 +275,42 @@ impl<'a> ExperimentReader<'a> {
                     let recorded = line.recorded.filter(|_| !whole.is_pipeline());
                     joined.push(JobLine { recorded, ..whole.line });
                 }
+                None if has_all_origins && self.repeats_row(&line)? => {}
                 None => joined.push(line),
             }
         }
         Ok(joined)
     }
+
+    /// Whether a job has reused one that has a row in the same project.
+    fn repeats_row(&self, line: &JobLine) -> Result<bool, NodeError> {
+        let Some(origin) = line.reused_from.as_ref().and_then(|id| id.parse().ok()) else { return Ok(false) };
+        Ok(self.job(origin)?.is_some_and(|it| {
+            it.line.project == line.project
+                && !it.line.archived
+                && it.spec.role == JobRole::Plain
+                && it.spec.array.is_empty()
+        }))
+    }
+}
+
+/// A job that has continued from outputs, and not from a checkpoint, lacks the earlier points of its curves.
+fn add_extremes(later: &mut MetricInfo, earlier: &MetricInfo) {
+    if later.first == earlier.first {
+        return;
+    }
+    let number = |metric: &MetricInfo, extreme| api::job::columns::number(&metric.get(extreme).0);
+    let pair = |extreme| number(earlier, extreme).zip(number(later, extreme));
+    let (has_min, has_max) =
+        (pair(Statistic::Min).is_some_and(|it| it.0 <= it.1), pair(Statistic::Max).is_some_and(|it| it.0 >= it.1));
+    if has_min {
+        (later.min, later.min_step) = (earlier.min.clone(), earlier.min_step);
+    }
+    if has_max {
+        (later.max, later.max_step) = (earlier.max.clone(), earlier.max_step);
+    }
+    later.first.clone_from(&earlier.first);
+    later.count += earlier.count;
 }
 
 fn add_missing<V>(values: &mut BTreeMap<String, V>, others: BTreeMap<String, V>) {
@@ -298,6 +336,10 @@ fn joined_line(steps: &[(&str, ReadJob)]) -> (JobLine, BTreeMap<String, (JobId, 
             *loggers.entry(name).or_default() += 1;
         }
         line.tags.extend(job.line.tags.clone());
+        line.goals.extend(job.line.goals.clone());
+        if line.retracted.is_empty() {
+            line.retracted.clone_from(&job.line.retracted);
+        }
     }
     for (name, values) in params {
         let is_agreed = values.iter().all(|(_, value)| *value == values[0].1);
@@ -310,6 +352,7 @@ fn joined_line(steps: &[(&str, ReadJob)]) -> (JobLine, BTreeMap<String, (JobId, 
         for (name, metric) in &job.line.tracking.metrics {
             let shown = if loggers[name.as_str()] > 1 { format!("{step}/{name}") } else { name.clone() };
             line.tracking.metrics.insert(shown.clone(), metric.clone());
+            line.goals.extend(Some((shown.clone(), job.line.goal(name))).filter(|(_, goal)| *goal != 0));
             curves.insert(shown, (job.id, name.clone()));
         }
     }

@@ -14,6 +14,8 @@
 
 pub mod auth;
 mod columns;
+mod compared_variables;
+mod configurations;
 pub mod controllers;
 pub mod describe;
 pub mod documents;
@@ -39,6 +41,7 @@ mod pools;
 mod queue;
 mod reasons;
 mod repeats;
+mod retractions;
 pub mod routes;
 mod scheduled_work;
 mod schedules;

@@ -11,7 +11,7 @@ use api::error::ErrorBody;
 use api::job::command_options;
 use api::submit::RerunRequest;
 use proto::sweep::spelling::{non_finite, python};
-use proto::sweep::{Definition, Params, Space};
+use proto::sweep::{Definition, Params};
 use proto::{GroupSpec, JobRole};
 use serde_json::Value;
 
@@ -67,9 +67,6 @@ pub(crate) fn keep_together(group: &GroupSpec, earlier: &GroupSpec, rerun: &mut 
 
 /// Warnings for a job that was given two values for one name. Nobody knows which one its script reads.
 pub(crate) fn warnings(spec: &GroupSpec) -> Vec<String> {
-    if let Some(sweep) = Definition::of(spec) {
-        return fixed_by_command(spec, &sweep.space);
-    }
     if !matches!(spec.role, JobRole::Plain | JobRole::Step { .. }) {
         return Vec::new();
     }
@@ -82,20 +79,20 @@ pub(crate) fn warnings(spec: &GroupSpec) -> Vec<String> {
     warnings
 }
 
-/// Warnings for the parameters of a sweep whose option has the same value in all trials, as in `${args} --lr 3`.
-fn fixed_by_command(spec: &GroupSpec, space: &Space) -> Vec<String> {
+/// Refuses a sweep with a parameter whose option has the same value in all trials, as in `${args} --lr 3`.
+pub(crate) fn check_sweep(spec: &GroupSpec) -> Result<(), ErrorBody> {
     const MARK: &str = "valueofthetrial";
+    let Some(Definition { space, continues: None, .. }) = &Definition::of(spec) else { return Ok(()) };
     let marked: Params = space.parameters.iter().map(|parameter| (parameter.name(), MARK.into())).collect();
     let options = command_options(&proto::sweep::command::fill(&spec.command, space, &marked, true));
-    let mut warnings = Vec::new();
     for name in marked.keys() {
         if let Some(text) = options.get(&name.replace('-', "_")).filter(|text| !text.contains(MARK)) {
-            warnings.push(format!(
-                "the sweep chooses the parameter {name}, but the command gives it {text} in every trial; remove that option"
-            ));
+            let message =
+                format!("the sweep chooses the parameter {name}, but the command gives it {text} in every trial");
+            return Err(ErrorBody::bad_input(message, "remove that option"));
         }
     }
-    warnings
+    Ok(())
 }
 
 fn contradiction(name: &str, value: &Value, text: &str) -> String {

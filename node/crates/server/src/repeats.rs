@@ -14,9 +14,10 @@ use proto::GroupId;
 use crate::error::ApiError;
 
 /// The ends of the `POST` routes that may run again.
-const REPEATABLE_POSTS: [&str; 27] = [
+const REPEATABLE_POSTS: [&str; 28] = [
     // They change nothing.
     "/search",
+    "/results",
     "/curves",
     "/sweep-previews",
     "/forecasts",

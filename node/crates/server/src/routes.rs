@@ -247,7 +247,7 @@ pub(crate) fn described_routes() -> Vec<Route> {
         .chain(pipeline_routes())
         .chain(schedule_routes())
         .chain(version_routes())
-        .chain(workspace_routes().into_iter().chain(jobs::result_routes()))
+        .chain(workspace_routes().into_iter().chain(jobs::result_routes()).chain(crate::retractions::routes()))
         .chain(session_routes().into_iter().chain([crate::handlers::forecasts::route()]))
         .chain(environment_routes().into_iter().chain([crate::lookup::parts::route()]))
         .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))

@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daemon::{NodeError, NodeHandle};
+use local::project_file;
+use proto::experiment::marks::MetricGoals;
 use proto::model::blob::FileKind;
 use proto::sweep::spelling::non_finite;
-use proto::{ContentId, GroupSpec, JobRole};
+use proto::sweep::{Definition, Goal};
+use proto::{ContentId, GroupSpec, JobRole, Manifest};
 use serde_json::Value;
 
 use crate::auth::blocking::blocking;
@@ -36,6 +39,7 @@ pub(crate) struct RecordedSettings {
     pub(crate) values: FileSettings,
     /// The keys, tables and files that are not among them, for people.
     pub(crate) left_out: Vec<String>,
+    pub(crate) goals: MetricGoals,
 }
 
 /// One of [`ENDINGS`], also for `CONFIG.YAML`. Empty for other files.
@@ -64,7 +68,7 @@ fn parse(path: &str, bytes: &[u8]) -> Result<RecordedSettings, String> {
             (serde_json::from_str(&text).map_err(|error| proto::text::explain_json(&text, &error))?, Vec::new())
         }
         "toml" => {
-            let table = toml::from_str(&text).map_err(|error| local::project_file::explain_toml(&text, &error))?;
+            let table = toml::from_str(&text).map_err(|error| project_file::explain_toml(&text, &error))?;
             (of_toml(toml::Value::Table(table)), Vec::new())
         }
         _ => {
@@ -87,7 +91,7 @@ fn parse(path: &str, bytes: &[u8]) -> Result<RecordedSettings, String> {
             value => values.extend([(name, value)]),
         }
     }
-    Ok(RecordedSettings { values, left_out })
+    Ok(RecordedSettings { values, left_out, goals: MetricGoals::new() })
 }
 
 fn of_toml(value: toml::Value) -> Value {
@@ -138,12 +142,16 @@ fn candidates(spec: &GroupSpec) -> Vec<String> {
 
 /// The settings of a job that is being submitted. A trial has the parameters of its sweep instead.
 pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<RecordedSettings, crate::error::ApiError> {
-    let is_plain = matches!(spec.role, JobRole::Plain | JobRole::Step { .. }) && spec.parent.is_none();
-    let Some(bundle) = spec.bundle.filter(|_| is_plain && rights::foreign::has_only_own_files(spec)) else {
-        return Ok(RecordedSettings::default());
+    let objective = Definition::of(spec).and_then(|sweep| sweep.objective);
+    let of_sweep =
+        MetricGoals::from_iter(objective.map(|it| (it.metric, if it.goal == Goal::Maximize { 1 } else { -1 })));
+    let Some(bundle) = spec.bundle.filter(|_| spec.parent.is_none() && rights::foreign::has_only_own_files(spec))
+    else {
+        return Ok(RecordedSettings { goals: of_sweep, ..RecordedSettings::default() });
     };
     let manifest = node.replication().fetch_manifest(bundle.manifest).await?;
-    let mut paths = candidates(spec);
+    let is_plain = matches!(spec.role, JobRole::Plain | JobRole::Step { .. });
+    let mut paths = if is_plain { candidates(spec) } else { Vec::new() };
     paths.retain(|path| manifest.get(path).is_some());
     if !paths.is_empty() {
         // All readers of a job see its parameters.
@@ -172,10 +180,26 @@ pub(crate) async fn of_job(node: &NodeHandle, spec: &GroupSpec) -> Result<Record
     let mut settings = join(&by_file);
     settings.left_out.splice(..0, left_out);
     shrink(&mut settings);
+    settings.goals = goals(node, &manifest).await?.into_iter().chain(of_sweep).collect();
     Ok(settings)
 }
 
-/// Only the program knows which of two files wins. So a key with two values gets the name of each file before it.
+/// The goals that `fnode.toml` declares.
+async fn goals(node: &NodeHandle, files: &Manifest) -> Result<MetricGoals, crate::error::ApiError> {
+    let mut goals = MetricGoals::new();
+    if let Some(&FileKind::File { content, size: size @ ..=FILE_MAX, .. }) =
+        files.get(project_file::NAME).map(|it| &it.kind)
+        && let Ok(settings) = read(node, project_file::NAME, (content, size)).await?
+    {
+        for (key, sign) in [("maximize", 1), ("minimize", -1)] {
+            let names = settings.values.get(key).and_then(Value::as_array).into_iter().flatten();
+            goals.extend(names.filter_map(Value::as_str).map(|name| (name.to_owned(), sign)));
+        }
+    }
+    Ok(goals)
+}
+
+/// Only the program knows which value it takes. So a key has the path of its file, as in `config.yaml:lr`.
 fn join(files: &[(&str, FileSettings)]) -> RecordedSettings {
     let mut settings = RecordedSettings::default();
     for (path, own) in files {
@@ -184,8 +208,7 @@ fn join(files: &[(&str, FileSettings)]) -> RecordedSettings {
                 settings.left_out.push(format!("{key} (a credential)"));
                 continue;
             }
-            let is_disputed = files.iter().any(|(_, other)| other.get(key).is_some_and(|theirs| theirs != value));
-            settings.values.insert(if is_disputed { format!("{path}.{key}") } else { key.clone() }, value.clone());
+            settings.values.insert(format!("{path}:{key}"), value.clone());
         }
     }
     settings

@@ -25,7 +25,8 @@ pub(crate) enum Hint {
     OwnVariable,
     /// Its text is a function that goes through all variables.
     Walk,
-    /// Their texts are inodes. The second time is used by the job's own code.
+    /// Their texts are inodes. The job's own code uses the mode or the owner of the first, and the last time.
+    Attributes,
     Time,
     OwnTime,
     /// The connections of this thread belong to a request that Python judges itself, until the next hint.
@@ -66,6 +67,7 @@ impl Hint {
             b"variable" => Self::Variable,
             b"own-variable" => Self::OwnVariable,
             b"walk" => Self::Walk,
+            b"attributes" => Self::Attributes,
             b"time" => Self::Time,
             b"own-time" => Self::OwnTime,
             b"request" => Self::RequestBegins,

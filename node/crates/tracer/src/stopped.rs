@@ -188,6 +188,7 @@ impl StoppedCall<'_> {
             Hint::Getenv => tracer.variables.on_read(text, self.thread.is_own_program),
             Hint::Variable | Hint::OwnVariable => tracer.variables.on_read(text, hint == Hint::OwnVariable),
             Hint::Walk => tracer.variables.on_walk(text),
+            Hint::Attributes => tracer.times.on_use(words.parse().map_err(io::Error::other)?, TimeUse::Attributes),
             Hint::Time | Hint::OwnTime => {
                 let how = if hint == Hint::OwnTime { TimeUse::Taken } else { TimeUse::Compared };
                 tracer.times.on_use(words.parse().map_err(io::Error::other)?, how);

@@ -20,6 +20,9 @@ pub(crate) enum TimeUse {
     /// The job has opened the path, and can get its time from the descriptor.
     Opened,
     Examined,
+    /// Its mode, its owner or its links were read. The node sets these in the job's directory, and elsewhere their change
+    /// changes a time.
+    Attributes,
     Compared,
     /// The value itself may be in the result.
     Taken,
@@ -53,10 +56,13 @@ impl SeenTimes {
             // Compiled code that picks the newest entry of a directory examines all of them, and opens one.
             let is_suspected = may_have_used_all || (outside.is_some() && recorder.has_passed_over(&path));
             match how {
-                TimeUse::Examined if is_suspected => write(recorder, path, outside, TimeUse::Taken),
+                TimeUse::Examined | TimeUse::Attributes if is_suspected => {
+                    write(recorder, path, outside, TimeUse::Taken)
+                }
                 TimeUse::Opened | TimeUse::Examined => {}
+                TimeUse::Attributes if outside.is_none() => {}
                 _ if recorder.has_executed(&path) => {}
-                TimeUse::Compared | TimeUse::Taken => write(recorder, path, outside, how),
+                TimeUse::Attributes | TimeUse::Compared | TimeUse::Taken => write(recorder, path, outside, how),
             }
         }
     }

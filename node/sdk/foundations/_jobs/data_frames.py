@@ -5,6 +5,7 @@ from __future__ import annotations
 from .. import _client
 from .._errors import MissingPackageError, NotFoundError, UnknownProjectError
 from .._json_values import restored
+from .._process import end
 from .deployment import parameters_of
 from .metric_values import shown_values, statistics
 
@@ -36,7 +37,7 @@ def get_metrics_for_all_jobs(
 ) -> pandas.DataFrame:
     """Returns a data frame with one row for each job of a project, the newest first. It includes unfinished jobs.
 
-    A script that has only submitted other jobs, and has logged no metric, has no row.
+    A script that has only submitted other jobs or read their results, and has logged no metric, has no row.
 
     :param project_name: name of the project.
     :param include_input_params: whether to add a column ``input_param_<key>`` for each value of the parameters file.
@@ -58,6 +59,7 @@ def get_metrics_for_all_jobs(
         print(frame.sort_values("accuracy").tail(1)["job_id"])
     """
     pandas = import_pandas("get_metrics_for_all_jobs")
+    end.note_submission()
     rows, columns = metrics_table(project_name, include_input_params, include_statistics)
     return pandas.DataFrame(rows, columns=columns) if rows else pandas.DataFrame()
 

@@ -88,7 +88,7 @@ def has_own_job() -> bool:
 
 
 def note_submission() -> None:
-    """Records that the script of this process has submitted jobs. Without metrics of its own, it is then no result."""
+    """Records that the script of this process submits or reads jobs. Without metrics of its own, it is no result."""
     if _own_job is not None and _pid == os.getpid() and not _own_job.has_submitted:
         _own_job.has_submitted = True
         _write_line('"r"', {"submitted_jobs": True})

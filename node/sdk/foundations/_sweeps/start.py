@@ -79,7 +79,7 @@ def sweep(
     :param search: ``random``, ``grid``, ``sobol``, ``tpe``, or a generator function. The generator yields lists of
         parameters, and each ``yield`` returns these trials after their end. It must be deterministic.
     :param objective: the metric by which trials are compared. The default is ``objective``.
-    :param goal: ``minimize`` or ``maximize``. The default is ``minimize``, except for an objective ``max:NAME``.
+    :param goal: ``minimize`` or ``maximize``. A named objective needs it, unless it is ``min:NAME`` or ``max:NAME``.
     :param max_trials: the number of trials. The default is 100, all combinations of a grid or of a smaller space, or
         all of a generator.
     :param scheduler: a scheduler from `foundations.tune`, which ends bad trials early.
@@ -247,8 +247,9 @@ def _definition(encoder: SpaceEncoder, is_command: bool, given: Mapping[str, Any
     needs_objective = scheduler is not None or search in ("tpe", "bayes") or given["stop_at"] is not None
     if given["objective"] is not None or needs_objective or not is_command:
         definition["metric"] = {"name": given["objective"] or reports.DEFAULT_OBJECTIVE}
-        is_maximum = str(given["objective"]).startswith("max:")
-        definition["metric"]["goal"] = given["goal"] or ("maximize" if is_maximum else "minimize")
+        # The node refuses a named objective without a goal.
+        if given["goal"] or given["objective"] is None:
+            definition["metric"]["goal"] = given["goal"] or "minimize"
         if given["stop_at"] is not None:
             definition["metric"]["target"] = float(given["stop_at"])
     return {key: value for key, value in definition.items() if value is not None}

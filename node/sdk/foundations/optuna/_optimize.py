@@ -100,8 +100,7 @@ def _optimize(study: Any, arguments: Dict[str, Any]) -> None:
             run_as_jobs(run)
         else:
             # Alone, a seeded study gives the same trials as with any other storage.
-            is_seeded_per_trial = is_submitted_job() and run.n_jobs == 1
-            _run_here(run, seeded_per_trial(study.sampler, run.objective) if is_seeded_per_trial else run.objective)
+            _run_here(run, seeded_per_trial(study.sampler, run.objective) if is_submitted_job() else run.objective)
     finally:
         study._thread_local.in_optimize_loop = False
         run.progress.close()

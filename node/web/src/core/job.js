@@ -38,7 +38,10 @@ export function statisticOf(rows, column) {
   return all.size > 1 ? 'mixed' : ([...all][0] ?? 'last');
 }
 
-export { byImportance, direction } from './relevance.js';
+/** The goal that these rows declare for a `metric:` column: 1 for high values, -1 for low ones, or else 0. */
+export const goalOf = (rows, column) => rows.find((row) => row.goals?.[column])?.goals[column] ?? 0;
+
+export { byImportance } from './relevance.js';
 
 /** Writes a name or value as one word of a filter. */
 export function quote(word) {

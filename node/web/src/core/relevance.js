@@ -19,7 +19,7 @@ const PARAM_KINDS = ['WellKnown', 'Other', 'Place'];
 const withoutKind = (column) => column.replace(/^(metric|last|min|max|param):/, '');
 
 /**
- * Guesses which values of a metric are better: -1 for low ones, 1 for high ones, and 0 if its name does not say.
+ * -1 for the name of a loss, 1 for that of a score, and otherwise 0. It only orders things, and says nothing to users.
  * @param {string} column a name, or a column such as `metric:loss`
  * @returns {number}
  */
@@ -59,7 +59,7 @@ export const byImportance = (one, other) =>
 const keyOf = (word) =>
   word
     .split('=')[0]
-    .split(/[./]/)
+    .split(/[./:]/)
     .at(-1)
     .replace(/^[-+]+/, '')
     .replaceAll('-', '_');

@@ -12,7 +12,7 @@ const { node, browser, scenario, page, role, open, press, see, keys } = suite;
 const script = logCurve('loss', 5, 'i + 1 / (s + 1)');
 const { id: sweep } = await node.call('POST', '/sweeps', {
   job: { project: 'demo', name: 'tuning', command: ['sh', '-c', script], cpu_milli: 10 },
-  definition: { metric: 'loss', max_trials: 3, parameters: { lr: { min: 0.1, max: 1 } } },
+  definition: { metric: { name: 'loss', goal: 'minimize' }, max_trials: 3, parameters: { lr: { min: 0.1, max: 1 } } },
 });
 const job = await node.ended(node.submit('trained', script));
 await node.ended(sweep);

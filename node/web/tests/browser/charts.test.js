@@ -55,6 +55,9 @@ scenario('groups have a mean and a deviation in the table, and are sorted by the
   await open('/projects/demo?column=metric:val/loss&column=metric:test_acc');
   await press('Group');
   await press('Average over seeds');
+  await texts('.group-name', ['rate 1', 'rate 2']);
+  await press('No groups');
+  await role('checkbox', /rate/).check();
   await role('checkbox', /model/).check();
   await keys('Escape');
   await texts('.group-name', ['rate 1, model net', 'rate 2, model net']);
@@ -68,7 +71,7 @@ scenario('groups have a mean and a deviation in the table, and are sorted by the
     '0.6000',
     '± 0.1000',
   ]);
-  await texts('.group b', ['2.1500', '0.6000']);
+  await texts('.group b', []);
   const isCut = (cells) => cells.some((it) => it.scrollWidth > it.clientWidth);
   assert.equal(await page.locator('.group :is(.number, .delta)').evaluateAll(isCut), false);
   await press('test_acc');

@@ -16,6 +16,7 @@ write(
   'train.sh',
   'cp params.yaml model.pt; printf "step,auc\\n0,0.5\\n1,0.$(grep -o "[0-9]" params.yaml)\\n" > log.csv',
 );
+write('fnode.toml', 'maximize = ["auc"]');
 const steps = {
   prepare: { command: ['sh', '-c', 'echo 1 > rows'], files: ['train.sh'], cache: true },
   train: { command: 'sh train.sh', inputs: ['prepare'] },
@@ -38,8 +39,12 @@ scenario(
   async () => {
     await open('/projects/trees');
     await texts('.job-table .job a.cut', ['shallow', 'deep']);
+    await texts('tr.job b', ['0.9000']);
     await follow('shallow');
-    await texts('.change li', ['depth 9 → 6', '<b>key</b> in net.json <img src=x>deep → <img src=x>shallow']);
+    await texts('.change li', [
+      'params.yaml:depth 9 → 6',
+      '<b>key</b> in net.json <img src=x>deep → <img src=x>shallow',
+    ]);
     await see('−0.3000, worse');
     await follow('Compare them');
     await texts('.differences tr:has([title="setting:<b>key</b> in net.json"]) td span', [

@@ -71,7 +71,8 @@ scenario('the failed jobs of a selection are repeated', async () => {
 });
 
 scenario('sweeps, pipelines and schedules show the exception', async () => {
-  const definition = { metric: 'loss', max_trials: 2, parameters: { lr: { min: 0.1, max: 1 } } };
+  const metric = { name: 'loss', goal: 'minimize' };
+  const definition = { metric, max_trials: 2, parameters: { lr: { min: 0.1, max: 1 } } };
   const { id: sweep } = await node.call('POST', '/sweeps', { job: python(RAISE), definition });
   await open(`/sweep/${sweep}`);
   await see(`2 trials: ${ERROR}`);

@@ -29,7 +29,7 @@ scenario(
     assert.ok(await page.locator('.job-scroller').evaluate((box) => box.scrollWidth <= box.clientWidth));
     await press('last loss');
     await names('bee', 'cat', 'ant');
-    await texts('tr.job b', ['0.1000']);
+    await texts('tr.job b', []);
     await press('Filter');
     await field('Column').selectOption('param:model');
     await field('Value').fill('small net');

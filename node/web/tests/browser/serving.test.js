@@ -29,7 +29,7 @@ scenario('lineage leads from a dataset to a model, whose aliases can be changed'
   await role('region', 'Used by').getByRole('link', { name: 'second' }).click();
   await texts('.stage b', ['recordings', 'second', 'bird-calls']);
   await page.locator('.stage').last().click();
-  await texts('[aria-label=Versions] td > b', ['0.8000', '0.3000']);
+  await texts('[aria-label=Versions] td > b', []);
   await keys('j');
   await texts('.stage b', ['recordings', 'first', 'bird-calls']);
   await press('Set an alias');

@@ -21,7 +21,12 @@ scenario('a sweep is found, followed and controlled, and a guest only reads it',
   };
   const { id } = await node.call('POST', '/sweeps', {
     job: { project: 'demo', name: 'tuning', user: 'ada', command: ['sh', '-c', script], cpu_milli: 10 },
-    definition: { metric: 'loss', max_trials: 5, parameters, first_trials: [{ kind: 'a' }, {}, { kind: 'b' }] },
+    definition: {
+      metric: { name: 'loss', goal: 'minimize' },
+      max_trials: 5,
+      parameters,
+      first_trials: [{ kind: 'a' }, {}, { kind: 'b' }],
+    },
   });
   await see('4 of 5');
   await keys('/');

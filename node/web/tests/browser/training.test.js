@@ -92,7 +92,6 @@ scenario('options are parameters, the output directory follows the seed, and res
   await press('Group');
   await press('Average over seeds');
   await texts('.group-name', ['rate 0.01', 'rate 0.1']);
-  await see('Treated like a seed: output_dir');
   await keys('Escape');
   await texts('.board h3', ['val/loss', 'train/loss', 'lr', 'word', 'epoch']);
   const isInView = (charts) => charts.slice(0, 4).map((it) => it.getBoundingClientRect().bottom <= innerHeight);

@@ -10,7 +10,7 @@ import { pointRows, svgOf } from '../../src/charts/files.js';
 import { assignSlots, PINNED, rangeOf, sectionsOf, UNPREFIXED, withRange } from '../../src/charts/layout.js';
 import { lineStyle } from '../../src/charts/scales.js';
 import { attemptStarts, yRange } from '../../src/charts/series.js';
-import { followersOf, settingsOf, spreadText } from '../../src/core/groups.js';
+import { spreadText } from '../../src/core/groups.js';
 
 const curve = (xs, ys, more) => ({ xs, ys, ...more });
 
@@ -120,10 +120,6 @@ test('groups keep missing values, numbers and texts apart', () => {
   const jobs = [1, 'a', undefined, { f: 'nan' }, 1].map((lr) => ({ 'param:lr': lr }));
   const entries = entriesOf(jobs, ['param:lr']).map(({ label, jobs }) => `${label}: ${jobs.length}`);
   deepEqual(entries, ['lr 1: 2', 'lr a: 1', 'lr not set: 2']);
-  const names = ['param:lr', 'param:data.seed', 'param:random_state', 'param:fold', 'param:folder', 'metric:loss'];
-  deepEqual(settingsOf(names.map((name) => ({ name, varies: true }))), ['param:lr', 'param:folder']);
-  const constant = [4, 2].map((jobs) => ({ name: `param:in${jobs}`, jobs, varies: false }));
-  deepEqual(settingsOf(constant), ['param:in2']);
 });
 
 test('exports have only the zoomed points, and no markup of users', () => {
@@ -136,30 +132,6 @@ test('exports have only the zoomed points, and no markup of users', () => {
   const svg = svgOf('a&b', lines, {}, String);
   match(svg, />a&#38;b<.*>&#60;b&#62; </s);
   equal(svg.match(/<circle/g).length, 2);
-});
-
-test('a parameter is ignored only if it follows the seed', () => {
-  const grid = [1, 2].flatMap((lr) => [7, 8].map((seed) => ({ lr, seed })));
-  const search = [7, 8, 9].map((seed) => ({ lr: 1 / seed, seed }));
-  const cases = [
-    [grid, 'output_dir', ({ lr, seed }) => `runs/${lr}-${seed}`, true],
-    [[...grid, grid[0]], 'logging_dir', (_, at) => `runs/at-${at}`, true],
-    [grid, 'where', (_, at) => 'abcd'[at], true],
-    [grid, 'offset', ({ seed }) => 100 * seed, true],
-    [search, 'where', ({ seed }) => `s${seed}`, true],
-    [grid, 'run_name', ({ lr }) => `lr${lr}`, false],
-    [grid, 'dropout', (_, at) => at / 10, false],
-    [search, 'model', (_, at) => 'abc'[at], false],
-    [[...grid, ...grid], 'weights', ({ seed }, at) => `${at < 4 ? 'bert' : 'gpt'}-${seed}`, false],
-  ];
-  for (const [rows, name, valueOf, follows] of cases) {
-    const jobs = rows.map((it, at) => ({
-      'param:lr': it.lr,
-      'param:seed': it.seed,
-      [`param:${name}`]: valueOf(it, at),
-    }));
-    deepEqual(followersOf(jobs, Object.keys(jobs[0])), follows ? [`param:${name}`] : [], name);
-  }
 });
 
 test('an axis sorts texts by the numbers in them', () => {

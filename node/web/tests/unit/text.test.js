@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { readCsv, writeCsv } from '../../src/core/csv.js';
 import { byName, bytes, duration, parameter, time, value } from '../../src/core/format.js';
-import { allOf, direction, jobName, jobOfRun, quote } from '../../src/core/job.js';
+import { allOf, jobName, jobOfRun, quote } from '../../src/core/job.js';
 import { labelsFor } from '../../src/core/labels.js';
 import { exactSize, indentJson, joinWords, parseSize, splitWords } from '../../src/screens/job/command.js';
 import { LINES_MAX, LogBuffer, parseLine } from '../../src/screens/job/log-buffer.js';
@@ -38,12 +38,6 @@ test('an impossible time and a reversed name do not garble a sentence', () => {
 test('words of a filter are quoted, and alternatives stay together', () => {
   deepEqual(['metric:a/b', 'OR', 'a "b"', ''].map(quote), ['metric:a/b', '"OR"', '"a \\"b\\""', '""']);
   equal(allOf([' ', 'a or b', 'c']), '(a or b) and (c)');
-});
-
-test('the name of a metric says what is better', () => {
-  deepEqual(['val_loss', 'test/rmse', 'val_acc', 'power', 'grad_accum'].map(direction), [-1, -1, 1, 0, 0]);
-  const ofSearch = ['metric:rank_test_score', 'std_test_score', 'mean_score_time', 'mean_test_score', 'rank_loss'];
-  deepEqual(ofSearch.map(direction), [-1, 0, 0, 1, -1]);
 });
 
 test('an MLflow run id names a job of an array', () => {

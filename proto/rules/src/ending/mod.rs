@@ -29,6 +29,7 @@ pub enum EndingCause {
     /// With the exit code of the failure.
     BadCheckpoint(u8),
     MissingPath(String),
+    UnusedParameter(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,8 +58,9 @@ pub fn conclude(spec: &GroupSpec, seen: &Observations) -> Conclusion {
     let own_cause = own_cause.filter(|_| round.as_ref().is_none_or(|round| *round == own));
     let of_processes = round.unwrap_or(own);
     let (ending, cause) = for_the_job(seen, &of_processes).unwrap_or((of_processes.clone(), own_cause));
-    let (ending, cause) = match &seen.missing_path {
-        Some(path) if ending == SUCCESS => (Ending::Exited { code: 1 }, Some(EndingCause::MissingPath(path.clone()))),
+    let unused = || seen.unused_parameter.clone().map(EndingCause::UnusedParameter);
+    let (ending, cause) = match seen.missing_path.clone().map(EndingCause::MissingPath).or_else(unused) {
+        Some(flaw) if ending == SUCCESS => (Ending::Exited { code: 1 }, Some(flaw)),
         _ => (ending, cause),
     };
     Conclusion { ending, cause, files: process_end(spec, seen, &of_processes), of_processes }
@@ -172,6 +174,10 @@ impl fmt::Display for EndingCause {
             Self::Replaced => "the workspace went on elsewhere",
             Self::BadCheckpoint(code) => {
                 return write!(f, "failed with code {code} right after a restore; trying the checkpoint before");
+            }
+            Self::UnusedParameter(name) => {
+                let remedy = "add ${args} to the command, or call foundations.load_parameters()";
+                return write!(f, "the trial fails, because its program has not got the parameter {name}; {remedy}");
             }
             Self::MissingPath(path) => {
                 let remedy = "correct the command or `writes`";

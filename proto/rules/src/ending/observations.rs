@@ -37,6 +37,8 @@ pub struct Observations {
     pub has_older_checkpoint: bool,
     /// A path of its `writes` that does not exist.
     pub missing_path: Option<String>,
+    /// A parameter of a trial that is not in its command, if it has not read the file with them.
+    pub unused_parameter: Option<String>,
 }
 
 impl Observations {
@@ -59,6 +61,7 @@ impl Observations {
             is_replaced: false,
             has_older_checkpoint: false,
             missing_path: None,
+            unused_parameter: None,
         }
     }
 

@@ -81,6 +81,9 @@ pub struct CompareRow {
     /// For an earlier result: whether all jobs got it, and none of them writes there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_input: bool,
+    /// For a submitted file or its keys: whether none of the jobs has read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unused: bool,
 }
 
 /// What a job got comes before what it did.
@@ -145,7 +148,7 @@ impl JobComparison {
             let kind = if is_result { CompareKind::EarlierResult } else { CompareKind::of(name) };
             let is_nested = |value: &Value| value.is_null() || value.as_object().is_some_and(|it| !it.is_empty());
             let has_keys = kind == CompareKind::Parameter && differs && values.iter().all(is_nested);
-            CompareRow { name: name.clone(), kind, values, differs, has_keys, is_input: false }
+            CompareRow { name: name.clone(), kind, values, differs, has_keys, is_input: false, is_unused: false }
         };
         let mut rows: Vec<CompareRow> = names.into_iter().map(row).collect();
         let place = |name: &str| columns::FIXED.iter().position(|fixed| *fixed == name).unwrap_or(usize::MAX);
@@ -160,7 +163,7 @@ impl JobComparison {
     pub fn changes(self) -> Vec<CompareRow> {
         let has_files = !self.files.is_empty();
         let mut rows = self.rows;
-        let checkpoint = rows.iter().find(|row| row.is_new_checkpoint() && !row.is_input).cloned();
+        let checkpoint = rows.iter().find(|row| row.is_continued()).cloned();
         rows.retain(|row| row.differs && !row.has_keys && (row.is_choice() || row.is_input));
         let has_params = rows.iter().any(|row| row.kind == CompareKind::Parameter);
         rows.retain(|row| match row.name.split(' ').next() {
@@ -169,6 +172,10 @@ impl JobComparison {
             Some("file") => has_files,
             _ => true,
         });
+        // A job can depend on a file without reading it, for example on its size.
+        if checkpoint.is_some() || rows.iter().any(|row| !row.is_unused) {
+            rows.retain(|row| !row.is_unused);
+        }
         // A job that has crashed lacks the parameters that it would have logged. They must not hide an edit.
         let is_partial = |row: &CompareRow| row.kind == CompareKind::Parameter && row.values.contains(&Value::Null);
         let has_many_partial = rows.iter().filter(|row| is_partial(row)).count() > PARTIAL_PARAMS_MAX;
@@ -200,10 +207,11 @@ impl CompareRow {
         words.collect::<BTreeSet<_>>().len() > 1
     }
 
-    /// Whether it is a file of a checkpoint that the last job got from an earlier one. Many programs continue from it.
-    fn is_new_checkpoint(&self) -> bool {
-        let is_checkpoint = ["checkpoint", "ckpt"].iter().any(|word| self.name.contains(word));
-        self.kind == CompareKind::EarlierResult && is_checkpoint && self.values.last().is_some_and(|it| !it.is_null())
+    /// Whether it is an earlier result, such as a checkpoint, that was read where one of the jobs writes.
+    fn is_continued(&self) -> bool {
+        self.kind == CompareKind::EarlierResult
+            && !(self.is_input || self.is_unused)
+            && self.values.last().is_some_and(|it| !it.is_null())
     }
 
     /// Whether a user has chosen it, and it may explain a result.
@@ -229,6 +237,7 @@ pub fn properties(job: &JobDetails) -> JobProperties {
         params_json: job.params_json.clone(),
         bundle: job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default(),
         note: job.note.clone(),
+        ..RecordInfo::default()
     };
     let mut row = columns::row(&job.line, &recorded);
     row.extend(job.line.tracking.metrics.iter().filter(|(_, metric)| metric.count > 1).flat_map(columns::statistics));

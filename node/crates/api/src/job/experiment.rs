@@ -38,7 +38,7 @@ pub struct ExperimentChange {
     pub previous: Option<ExperimentResult>,
     /// The name of the main metric. Empty without metrics.
     pub metric: String,
-    /// 1 if its name says that high values are better, -1 for low ones, and otherwise 0.
+    /// 1 if high values of it are better, -1 for low ones, and 0 without a declared goal.
     pub direction: i8,
     /// What the two got, the most telling first. Each row has the previous value and then the current one.
     pub differences: Vec<CompareRow>,

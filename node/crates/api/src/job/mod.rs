@@ -82,7 +82,7 @@ pub struct JobLine {
     pub cache: String,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// The options of the command, such as `--lr 0.1`, and the keys of its files of settings, such as `params.yaml`.
+    /// The options of the command, such as `--lr 0.1`, and the keys of its files of settings, such as `params.yaml:lr`.
     /// They count as parameters, unless the job has one of that name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub command_params: BTreeMap<String, serde_json::Value>,
@@ -121,6 +121,12 @@ pub struct JobLine {
     /// a second node has stored it.
     #[serde(default)]
     pub provisional: bool,
+    /// Why its result was retracted, and by whom. Empty if it was not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub retracted: String,
+    /// By the name of a metric or a glob: 1 if its project or sweep says that high values are better, and -1 for low ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub goals: BTreeMap<String, i8>,
     /// Whether the job is hidden from lists by default.
     #[serde(default)]
     pub archived: bool,
@@ -502,6 +508,13 @@ pub struct WaitQuery {
 }
 
 impl JobLine {
+    /// 1 if high values of a metric are better, -1 for low ones, and 0 if nobody has said so.
+    #[must_use]
+    pub fn goal(&self, metric: &str) -> i8 {
+        let chosen = self.tracking.metrics.get(metric).and_then(|it| it.summary).unwrap_or_default();
+        proto::experiment::marks::goal(&self.goals, metric, chosen)
+    }
+
     /// Time for which the job ran, or has run until now. `None` if it has not started, or if its last attempt was lost.
     #[must_use]
     pub fn duration_ms(&self, now_unix_ms: u64) -> Option<u64> {

@@ -86,7 +86,7 @@ pub fn param_kind(name: &str) -> ParamKind {
     let key = key(name);
     if WELL_KNOWN.split(' ').any(|known| known == key) {
         ParamKind::WellKnown
-    } else if ["output_dir", "out_dir", "logging_dir", "log_dir", "save_dir", "run_name"].contains(&key.as_str()) {
+    } else if proto::experiment::configuration::PLACES.contains(&key.as_str()) {
         ParamKind::Place
     } else {
         ParamKind::Other
@@ -95,7 +95,7 @@ pub fn param_kind(name: &str) -> ParamKind {
 
 /// `batch_size` for `--batch-size`, for `+data.batch_size=8` and for `data/batch_size`.
 fn key(word: &str) -> String {
-    let name = word.split('=').next().and_then(|name| name.rsplit(['.', '/']).next()).unwrap_or(word);
+    let name = word.split('=').next().and_then(|name| name.rsplit(['.', '/', ':']).next()).unwrap_or(word);
     name.trim_start_matches(['-', '+']).replace('-', "_")
 }
 
@@ -110,9 +110,8 @@ fn is_one_of(name: &str, (parts, words): (&str, &str)) -> bool {
     parts.split(' ').any(|part| name.contains(part)) || words.split(' ').any(|word| has_word(name, word))
 }
 
-/// Guesses which values of a metric are better: -1 for low ones, 1 for high ones, and 0 if its name does not say.
-#[must_use]
-pub fn direction(name: &str) -> i8 {
+/// -1 for the name of a loss, 1 for that of a score, and otherwise 0. It only orders columns.
+fn direction(name: &str) -> i8 {
     let name = name.to_lowercase();
     // A search of scikit-learn logs `std_test_score`, `mean_score_time` and `rank_test_score`.
     if has_word(&name, "std") || name.ends_with("_time") {

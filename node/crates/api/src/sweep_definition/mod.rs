@@ -245,8 +245,14 @@ fn objective(field: &Field) -> Result<Objective> {
         Some(summary) => (Statistic::of_prefix(summary), name.name()?),
         None => Statistic::split(name.name()?),
     };
-    let maximizes = goal.map_or(summary == Some(Statistic::Max), |goal| goal == "maximize");
-    let goal = if maximizes { Goal::Maximize } else { Goal::Minimize };
+    let goal = match (goal, summary) {
+        (Some("maximize"), _) | (None, Some(Statistic::Max)) => Goal::Maximize,
+        (Some(_), _) | (None, Some(Statistic::Min)) => Goal::Minimize,
+        (None, _) => {
+            let hint = format!("write `metric: {{name: {metric}, goal: minimize}}`, or `goal: maximize`");
+            return Err(field.error("needs a goal", hint));
+        }
+    };
     Ok(Objective { metric: metric.to_owned(), goal, summary, target: field.read("target", Field::number)? })
 }
 

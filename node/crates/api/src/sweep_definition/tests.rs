@@ -87,7 +87,7 @@ fn a_grid_has_each_valid_combination_once() {
 
 #[test]
 fn a_search_ends_when_its_space_is_used_up() {
-    let mut search = json!({"metric": "loss", "parameters": {"a": [1, 2], "b": [1, 2]}, "constraints": ["a <= b"]});
+    let mut search = json!({"metric": {"name": "loss", "goal": "minimize"}, "parameters": {"a": [1, 2], "b": [1, 2]}, "constraints": ["a <= b"]});
     assert_eq!(trials_of(search.clone()), json!([{"a": 1, "b": 1}, {"a": 1, "b": 2}, {"a": 2, "b": 2}]));
     for (method, limit, expected) in [("bayes", 9, (3, true)), ("bayes", 2, (2, false)), ("random", 9, (9, true))] {
         search["method"] = json!(method);
@@ -144,7 +144,7 @@ fn wrong_parameters_are_refused_with_their_place() {
 
 #[test]
 fn wrong_settings_are_refused_with_their_place() {
-    let stop = |rule: Value| json!({"metric": "loss", "early_terminate": rule});
+    let stop = |rule: Value| json!({"metric": {"name": "loss", "goal": "minimize"}, "early_terminate": rule});
     let cases = json!([
         [{"max_trails": 5}, "max_trails", "did you mean \"max_trials\"?"],
         [{"program": "train.py"}, "program", "describes the job"],

@@ -12,6 +12,7 @@ pub(crate) mod links;
 pub(crate) mod manifests;
 pub(crate) mod outputs;
 pub(crate) mod private_files;
+pub(crate) mod reads;
 pub(crate) mod scan;
 pub(crate) mod stat_cache;
 pub(crate) mod survey;
@@ -30,5 +31,6 @@ pub(crate) struct DirectoryState {
     bundles: decoded::SharedBundles,
     linked: linked::LinkedDirectories,
     times: Mutex<times::GivenTimes>,
+    reads: reads::ReadWatches,
     spare: unpack::spare::SpareDirectories,
 }

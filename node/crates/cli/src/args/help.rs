@@ -11,7 +11,7 @@ use crate::output::screen;
 
 const GROUPS: [(&str, &str); 7] = [
     ("Daily work", "run submit jobs queue show logs wait stop status page job"),
-    ("Experiments and models", "sweep pipeline schedule dataset model service export cache"),
+    ("Experiments and models", "sweep pipeline schedule dataset model service results retract export cache"),
     ("Interactive work", "shell exec workspace forward ssh-config ssh-proxy"),
     ("Machines", "start invite node pool pause resume limit shutdown leave doctor"),
     ("Storage", "storage gc backup restore env image"),

@@ -210,6 +210,9 @@ pub struct ExportArgs {
     /// numbers
     #[arg(long)]
     pub(crate) series: bool,
+    /// Only jobs that match a condition, as in fnode jobs
+    #[arg(long = "where", value_name = "FILTER")]
+    pub(crate) condition: Option<String>,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
 }
@@ -313,10 +316,13 @@ pub struct ListArgs {
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// Id, unique prefix or name
-    #[arg(value_name = "JOB", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub(crate) job: String,
-    /// Do not ask at a terminal before a kept job is deleted
+    /// Ids, unique prefixes or names. A resumed job goes with its earlier jobs
+    #[arg(value_name = "JOB", value_parser = clap::builder::NonEmptyStringValueParser::new(), required_unless_present = "condition")]
+    pub(crate) jobs: Vec<String>,
+    /// All experiments of this directory's project that match a condition, as in fnode jobs. They are shown first
+    #[arg(long = "where", value_name = "FILTER", conflicts_with = "jobs", value_parser = values::condition)]
+    pub(crate) condition: Option<String>,
+    /// Do not ask before matching jobs or a kept job are deleted
     #[arg(long, short)]
     pub(crate) yes: bool,
 }
@@ -474,12 +480,21 @@ pub struct MarkArgs {
 
 #[derive(Debug, Args)]
 pub struct TagArgs {
-    /// Id, unique prefix or name of the job
-    #[arg(value_name = "JOB")]
-    pub(crate) job: String,
+    /// Id, unique prefix or name of the job. Leave it out with --where
+    #[arg(value_name = "JOB", required_unless_present = "condition")]
+    pub(crate) job: Option<String>,
     /// Tags to add or change
-    #[arg(value_name = "KEY[=VALUE]", value_parser = values::required_label, required_unless_present = "remove")]
+    #[arg(value_name = "KEY[=VALUE]", value_parser = values::required_label, required_unless_present_any = ["remove", "condition"])]
     pub(crate) tags: Vec<values::Pair>,
+    /// A further job; repeatable
+    #[arg(long, value_name = "JOB", conflicts_with = "condition")]
+    pub(crate) also: Vec<String>,
+    /// All experiments of this directory's project that match a condition, as in fnode jobs. They are shown first
+    #[arg(long = "where", value_name = "FILTER", value_parser = values::condition)]
+    pub(crate) condition: Option<String>,
+    /// Do not ask before matching jobs are tagged
+    #[arg(long, short)]
+    pub(crate) yes: bool,
     /// Key of a tag to remove; repeatable
     #[arg(long, value_name = "KEY")]
     pub(crate) remove: Vec<String>,

@@ -17,6 +17,7 @@ mod people;
 mod pipeline;
 mod pool;
 mod queue;
+mod results;
 mod schedule;
 mod service;
 mod session;
@@ -55,6 +56,7 @@ pub(crate) use people::{
 pub(crate) use pipeline::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
 pub(crate) use pool::{PoolAddArgs, PoolCommand};
 pub(crate) use queue::QueueArgs;
+pub(crate) use results::{ResultsArgs, ResultsFormat, RetractArgs};
 pub(crate) use schedule::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs, ScheduleOptions};
 pub use service::RevisionOptions;
 pub(crate) use service::{
@@ -170,6 +172,12 @@ pub enum Command {
     /// Show who holds which GPUs, and the waiting jobs in the order of their turn
     #[command(after_help = queue::EXAMPLES)]
     Queue(QueueArgs),
+    /// Show the mean and the deviation of each configuration over its seeds
+    #[command(after_help = results::RESULTS_EXAMPLES)]
+    Results(Box<ResultsArgs>),
+    /// Find and mark the results that a faulty file, job or dataset has spoiled
+    #[command(after_help = results::RETRACT_EXAMPLES)]
+    Retract(Box<RetractArgs>),
     /// Export jobs, or the points of their metrics, as a table
     #[command(after_help = job::EXPORT_EXAMPLES)]
     Export(Box<ExportArgs>),

@@ -91,7 +91,7 @@ pub enum SweepCommand {
     Stop(SweepNameArgs),
     /// Delete a sweep that has ended, with all its trials. This cannot be undone
     #[command(after_help = "EXAMPLES:\n  fnode sweep delete first\n  fnode job archive first    hides it instead")]
-    Delete(super::DeleteArgs),
+    Delete(SweepDeleteArgs),
     /// Add trials to a sweep. The search continues with what it has learned
     #[command(after_help = "EXAMPLES:\n  fnode sweep extend first 50\n  fnode sweep extend first 50 --watch")]
     Extend(SweepExtendArgs),
@@ -270,4 +270,14 @@ pub struct SweepReportArgs {
     /// Value of the objective after that step
     #[arg(value_name = "VALUE", allow_hyphen_values = true)]
     pub(crate) value: f64,
+}
+
+#[derive(Debug, Args)]
+pub struct SweepDeleteArgs {
+    /// Id, unique prefix or name
+    #[arg(value_name = "JOB", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) sweep: String,
+    /// Do not ask at a terminal before a kept job is deleted
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }

@@ -104,6 +104,7 @@ fn unwritable(out: &Path, source: std::io::Error) -> ClientError {
 /// Reads jobs with their records, page by page. An array is replaced by its jobs.
 struct Pages<'a> {
     filter: &'a FilterArgs,
+    condition: Option<&'a String>,
     next: Option<String>,
 }
 
@@ -113,6 +114,7 @@ impl Pages<'_> {
         let Some(after) = self.next.take() else { return Ok(Vec::new()) };
         let mut pairs = filter_pairs(self.filter);
         pairs.extend([("record", "1".to_owned()), ("limit", PAGE.to_string()), ("after", after)]);
+        pairs.extend(self.condition.map(|condition| ("filter", condition.clone())));
         let page: JobPage = client.get(&format!("/jobs{}", query(&pairs))).await?;
         self.next = Some(page.next).filter(|next| !next.is_empty());
         let mut jobs = Vec::with_capacity(page.jobs.len());
@@ -140,14 +142,20 @@ impl Pages<'_> {
 /// Writes a row for each job. Returns the number of rows.
 async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<u64, ClientError> {
     let mut spool = Spool::new(job_columns())?;
-    let mut pages = Pages { filter: &args.filter, next: Some(String::new()) };
+    let mut pages = Pages { filter: &args.filter, condition: args.condition.as_ref(), next: Some(String::new()) };
     loop {
         let page = pages.next(client).await?;
         if page.is_empty() {
             break;
         }
         for job in page {
-            let mut row = columns::row(&job, job.recorded.as_ref().unwrap_or(&Default::default()));
+            let recorded = job.recorded.clone().unwrap_or_default();
+            let mut row = columns::row(&job, &recorded);
+            let retracted = Some(job.retracted.clone()).filter(|why| !why.is_empty());
+            let links =
+                [("resumes", recorded.resumes), ("reused_from", job.reused_from.clone()), ("retracted", retracted)];
+            let links = links.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?)));
+            row.extend(links.chain(recorded.versions).map(|(name, text)| (name, text.into())));
             row.extend(job.tracking.metrics.iter().flat_map(columns::statistics));
             spool.push(row)?;
         }
@@ -227,7 +235,7 @@ async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Sen
     ];
     let columns = kinds.map(|(name, kind)| SheetColumn { name: name.to_owned(), kind });
     let mut sheet = Sheet::new(args.format(), columns.into(), out)?;
-    let mut pages = Pages { filter: &args.filter, next: Some(String::new()) };
+    let mut pages = Pages { filter: &args.filter, condition: args.condition.as_ref(), next: Some(String::new()) };
     let (mut rows, mut missed) = (0, 0);
     loop {
         let page = pages.next(client).await?;

@@ -13,6 +13,9 @@ pub(crate) mod origin;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod rerun;
+pub(crate) mod results;
+pub(crate) mod retract;
+pub(crate) mod tidying;
 pub(crate) mod typed_paths;
 pub(crate) mod waiting;
 
@@ -20,7 +23,7 @@ use comfy_table::Cell;
 use hyper::Method;
 use proto::ByteSize;
 
-use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
+use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs};
 use super::exit::Exit;
 use super::output::{ColumnRank, Printer, fields, print_done, ranked_table, say, screen, table};
 use crate::follow::alone;
@@ -221,7 +224,7 @@ fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
         row
     });
     let names: Vec<&str> = columns.iter().map(|(title, _)| title.as_str()).collect();
-    let all_completed = jobs.iter().all(|job| job.state == JobStatus::Completed);
+    let all_completed = jobs.iter().all(|job| job.state == JobStatus::Completed && job.retracted.is_empty());
     let state = if all_completed { ColumnRank::Minor(0) } else { ColumnRank::Usual(1) };
     let project = if has_projects { ColumnRank::Vital } else { ColumnRank::Minor(usize::MAX) };
     let mut ranks = vec![ColumnRank::Vital, project, ColumnRank::Usual(0), state];
@@ -246,6 +249,9 @@ pub(super) fn shown_ids(jobs: &[JobLine]) -> Vec<String> {
 }
 
 fn state_cell(job: &JobLine, output: Printer) -> Cell {
+    if !job.retracted.is_empty() {
+        return output.cell("retracted", comfy_table::Color::Red);
+    }
     if job.paused.is_empty() { output.state(job.state) } else { output.cell("paused", comfy_table::Color::Yellow) }
 }
 
@@ -253,6 +259,7 @@ fn detail(job: &JobLine) -> String {
     let detail = match (&job.array, &job.ending) {
         (Some(counts), _) if job.reason.is_empty() => counts_text(counts),
         (Some(counts), _) => format!("{}; {}", counts_text(counts), job.reason),
+        (None, _) if !job.retracted.is_empty() => cut(&job.retracted, COMMAND_MAX),
         (None, _) if job.waits_for_storage => {
             "has ended, but its files are not stored yet; see fnode job show".to_owned()
         }
@@ -347,6 +354,7 @@ fn job_text(job: &JobDetails, link: String, change: Option<&ExperimentChange>) -
         ("user", line.user.clone()),
         ("part of", parent_text(line)),
         ("state", state_text(line)),
+        ("retracted", line.retracted.clone()),
         ("cache", line.cache.clone()),
         ("progress", job.progress.map(progress_text).unwrap_or_default()),
         ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
@@ -609,33 +617,6 @@ pub(crate) async fn mark(
     output: Printer,
 ) -> Result<Exit, ClientError> {
     change_each(client, &args.jobs, (Method::PATCH, "marks"), &request(!args.undo), output).await
-}
-
-pub(crate) async fn delete(
-    mut client: Client,
-    args: &crate::args::DeleteArgs,
-    output: Printer,
-) -> Result<Exit, ClientError> {
-    let id = find_job(&mut client, &args.job).await?;
-    let path = format!("/jobs/{}", segment(&id));
-    if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
-        let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;
-        if let Some(kept) = jobs.first()
-            && !crate::output::question::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
-        {
-            return Err(ClientError::usage("nothing was deleted", "answer y, or use --yes"));
-        }
-    }
-    print_done(&client.delete(&path).await?, output)
-}
-
-pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Result<Exit, ClientError> {
-    let request = MarkRequest {
-        tags: args.tags.into_iter().collect(),
-        untag: args.remove.into_iter().collect(),
-        ..MarkRequest::default()
-    };
-    change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
 }
 
 pub(crate) async fn note(client: Client, args: NoteArgs, output: Printer) -> Result<Exit, ClientError> {

@@ -15,3 +15,11 @@ pub(crate) fn confirmed(question: &str) -> Result<bool, ClientError> {
     read.map_err(|source| ClientError::File { verb: "read", path: "the answer".into(), source, remedy: "use --yes" })?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
+
+/// Fails unless the user has agreed before, or does so now.
+pub(crate) fn require(has_agreed: bool, question: &str) -> Result<(), ClientError> {
+    if has_agreed || confirmed(question)? {
+        return Ok(());
+    }
+    Err(ClientError::usage("nothing was changed", "answer y, or use --yes"))
+}

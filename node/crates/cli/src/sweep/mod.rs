@@ -53,9 +53,10 @@ pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Pri
         }
         SweepCommand::Pause(args) => print_done(&change(&mut client, &args.sweep, "pause", &()).await?, output),
         SweepCommand::Stop(args) => print_done(&change(&mut client, &args.sweep, "stop", &()).await?, output),
-        SweepCommand::Delete(mut args) => {
-            args.job = details(&mut client, &args.job).await?.line.id;
-            super::jobs::delete(client, &args, output).await
+        SweepCommand::Delete(args) => {
+            let jobs = vec![details(&mut client, &args.sweep).await?.line.id];
+            let args = crate::args::DeleteArgs { jobs, condition: None, yes: args.yes };
+            super::jobs::tidying::delete(client, &args, output).await
         }
         SweepCommand::Resume(args) => resume(client, &args, output).await,
         SweepCommand::Extend(args) => extend(client, &args, output).await,

@@ -81,7 +81,7 @@ pub(super) fn store_records(
     if run.context.store.check_room().is_err() {
         remove_temporary_files(run);
     }
-    Ok(Collected { finished: Box::new(finished), inline, update: update.map(Box::new), trace: None })
+    Ok(Collected { finished: Box::new(finished), inline, update: update.map(Box::new), trace: None, used: None })
 }
 
 /// Whether the job ends with this attempt, as far as this node knows. Blocks.

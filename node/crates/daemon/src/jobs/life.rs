@@ -21,6 +21,7 @@ use crate::jobs::checkpoints::{self, advice, earlier};
 use crate::jobs::collect;
 use crate::jobs::environments::{first, passing};
 use crate::jobs::observe::{self, ObservedEnd};
+use crate::jobs::results::used;
 use crate::jobs::reuse::recording;
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::tracks::imports;
@@ -112,6 +113,7 @@ async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -
     let mut order = timed(&mut times.environment, prepare::order(jobs, &private.given_to(run, &env), env)).await?;
     recording::begin(jobs, run, private.python(), &mut order);
     imports::before_start(run);
+    used::begin(run, &order.start.env, || recording::inputs_of_environment(jobs, run));
     Ok(order)
 }
 
@@ -123,6 +125,7 @@ async fn collect(
     round_end: Option<oneshot::Receiver<RoundEnd>>,
     updates: &Updates,
 ) -> Option<Collected> {
+    let used = used::end(run);
     checkpoints::put_aside(&run.context.home, run);
     let ObservedEnd { mut result, last_save } =
         observe::end(jobs, run, ended, round_end, || vacate(jobs, run, updates)).await?;
@@ -139,7 +142,7 @@ async fn collect(
     }
     let mut all = until_stored(run, ended, || collect::store_records(jobs, run, result.clone(), &left.artifacts)).await;
     recording::store(jobs, run, &mut all, !left.outputs.files.is_empty()).await;
-    Some(all)
+    Some(Collected { used, ..all })
 }
 
 /// Passes the GPUs of a successful job on. A failure is judged first, because it may show that the node is broken.

@@ -15,9 +15,9 @@ use proto::model::job::Usage;
 use rules::ending::{ContainerEnd, EndingCause, Inquiry, Need, Observations, may_blame_gpu};
 use tokio::sync::oneshot;
 
-use crate::jobs::attempt::gpu_use;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log, track_path, warn_of_result};
 use crate::jobs::attempt::retries::until_stored;
+use crate::jobs::attempt::{gpu_use, trials};
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::results::{edge, traceback};
 use crate::jobs::reuse::recording;
@@ -66,6 +66,7 @@ pub(super) async fn end(
                 let save = until_stored(run, ended, || files(jobs, run, &result, counted)).await;
                 seen.has_older_checkpoint = matches!(save, LastSave::Suspect(fallback) if fallback.is_older);
                 seen.missing_path = edge::missing_declared_path(run);
+                seen.unused_parameter = trials::unused_parameter(run);
                 last_save = Some(save);
             }
             Need::Nothing(concluded) => break concluded,
@@ -199,12 +200,14 @@ fn files(
 
 /// The log has got the other causes when they arose.
 fn note_cause(run: &LocalAttempt, cause: Option<&EndingCause>, gpu_fault: Option<String>) {
-    use EndingCause::{BadCheckpoint, GpuFailure, MissingPath, Request};
+    use EndingCause::{BadCheckpoint, GpuFailure, MissingPath, Request, UnusedParameter};
     if let Some(fault) = gpu_fault {
         let consequence = if cause == Some(&GpuFailure) { "; the job runs again, and this uses no retry" } else { "" };
         note_in_log(run, &format!("{fault}{consequence}"));
     }
-    if let Some(cause @ (BadCheckpoint(_) | MissingPath(_) | Request(StopCause::TimeoutWarning))) = cause {
+    if let Some(cause @ (BadCheckpoint(_) | MissingPath(_) | UnusedParameter(_) | Request(StopCause::TimeoutWarning))) =
+        cause
+    {
         note_in_log(run, &cause.to_string());
     }
 }

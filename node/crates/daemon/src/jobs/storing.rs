@@ -45,6 +45,15 @@ pub(crate) struct Storing {
     pub(crate) exited_in_doubt: tokio::sync::Notify,
     /// What was wrong with its GPUs after its processes had exited.
     pub(crate) gpu_fault: OnceLock<Option<String>>,
+    pub(crate) uses: Mutex<Option<UseWatch>>,
+}
+
+/// What is needed to tell the submitted files that an attempt has used.
+pub(crate) struct UseWatch {
+    pub(crate) reads: blobs::ReadWatch,
+    /// The files from which its Python environment was built.
+    pub(crate) of_environment: Vec<proto::reuse::observation::Observation>,
+    pub(crate) has_shared_bytecode: bool,
 }
 
 /// The versions with which an attempt runs, and the record with which they were compared.

@@ -269,6 +269,8 @@ impl LogImporter {
         }
         let opened = JobDirectory::open(&places.roots[log.root].1).and_then(|root| root.read(&log.path));
         let Ok(file) = opened else { return Ok(false) };
+        // The time of access says whether the job has read the file. If this fails, the file only counts as used.
+        let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
         self.passed_over.remove(&log.shown);
         let is_log = match log.format {
             LogFormat::Hyperparameters if given::is_copy(places, log, &file) => {

@@ -290,11 +290,22 @@ pub(crate) fn job_line(
 }
 
 /// A trial has the parameters of its sweep, and the node writes the commands of replicas and workspaces.
-fn command_params(spec: &GroupSpec, group: &GroupRecord) -> BTreeMap<String, serde_json::Value> {
+fn command_params(
+    spec: &GroupSpec,
+    group: &GroupRecord,
+    job: Option<&JobRecord>,
+) -> BTreeMap<String, serde_json::Value> {
     let is_plain = matches!(spec.role, proto::JobRole::Plain | proto::JobRole::Step { .. });
     let mut params = api::job::command_params(if is_plain { &spec.command } else { &[] });
+    let logged = job.and_then(summary).map(|summary| &summary.params);
+    let is_logged = |key: &str| {
+        let mut tables = key.match_indices('.').map(|(at, _)| &key[..at]).chain([key]);
+        logged.is_some_and(|logged| tables.any(|name| logged.contains_key(name)))
+    };
     for (name, value) in group.settings() {
-        params.entry(name).or_insert(value);
+        if !name.split_once(':').is_some_and(|(_, key)| is_logged(key)) {
+            params.entry(name).or_insert(value);
+        }
     }
     params
 }
@@ -327,7 +338,8 @@ pub fn bare_line(
     let is_whole_array = id.member == Member::Only && !spec.array.is_empty();
     let mut line = JobLine {
         id: id.to_string(),
-        command_params: command_params(spec, group),
+        command_params: command_params(spec, group, job),
+        goals: group.goals(),
         project: spec.project.clone(),
         name: spec.name.clone(),
         user: spec.user.clone(),
@@ -377,6 +389,7 @@ pub fn bare_line(
         line.started_unix_ms = started(attempt);
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
+    line.retracted = group.retraction(job).map(|it| format!("{} (by {})", it.why, it.user)).unwrap_or_default();
     add_outcome(&mut line, spec, group, job);
     Some(line)
 }
@@ -495,6 +508,8 @@ pub(crate) fn recorded(
     let finished = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_deref());
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
     let bundle = submitted.spec.bundle.filter(|_| rights::foreign::may_see_bundle(&submitted.spec));
+    let version =
+        |it: proto::version::Input| (format!("{}.{}", it.kind, proto::version::series::bare_name(&it.name)), it.label);
     RecordInfo {
         checkout: checkout(&submitted.spec, line),
         runtime_info: finished.and_then(|finished| finished.runtime_info).and_then(runtime_info),
@@ -503,6 +518,8 @@ pub(crate) fn recorded(
         params_json: submitted.spec.params_json.clone(),
         bundle: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
         note: job.and_then(|job| note(&job.marks)).or_else(|| note(&group.marks)).unwrap_or_default(),
+        versions: proto::version::inputs(&submitted.spec).into_iter().map(version).collect(),
+        resumes: submitted.spec.options.resume.as_ref().map(|resume| resume.job.to_string()),
     }
 }
 

@@ -8,6 +8,7 @@ use daemon::jobs::results::{reported, written};
 use daemon::{NodeError, NodeHandle};
 use proto::directory::WRITTEN_FILE;
 use proto::directory::private::{PRIVATE_FILE, PrivateFiles};
+use proto::experiment::used::{UsedFiles, used};
 use proto::history::record::{GroupRecord, JobRecord};
 use proto::model::blob::FileKind;
 use proto::model::job::BundleRef;
@@ -170,6 +171,18 @@ impl StoredFiles {
             Err(NodeError::Unreachable(_)) => node.archives().fetch_job_bundle(self.job, bundle, |_| {}).await,
             manifest => manifest,
         }
+    }
+}
+
+/// The submitted paths that a job, or the one that it has reused, has read. `None` if all of them count.
+pub(crate) async fn used_by(node: &NodeHandle, id: JobId) -> Result<Option<BTreeSet<String>>, NodeError> {
+    let id = node.job(id)?.as_ref().and_then(proto::reuse::origin).map_or(id, |(origin, _)| origin);
+    let Some(bundle) = node.group(id.group)?.and_then(|group| group.submitted?.spec.bundle) else { return Ok(None) };
+    let Some(record) = node.job(id)?.as_ref().and_then(UsedFiles::of) else { return Ok(None) };
+    match node.replication().fetch_manifest(bundle.manifest).await {
+        Ok(files) => Ok(Some(used(&files, Some(&record)).into_iter().map(|file| file.path.clone()).collect())),
+        Err(NodeError::Unreachable(_)) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

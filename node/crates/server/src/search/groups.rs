@@ -43,20 +43,8 @@ pub(super) fn describe(rows: GroupRows<'_>, columns: &[SortKey], summarized: &[(
     SearchGroup { value: values[0].clone(), values, rows: rows.len() as u64, summaries: summaries.collect() }
 }
 
-/// Uses Welford's method, so equal numbers have exactly their value as the mean. `None` without a finite number.
+/// `None` without a finite number.
 fn summary(rows: GroupRows<'_>, column: SearchColumn) -> Option<ColumnSummary> {
-    let (mut jobs, mut mean, mut squares) = (0_u32, 0.0_f64, 0.0_f64);
-    for row in rows {
-        if let Some(Cell::Number(number)) = row.get(column)
-            && number.is_finite()
-        {
-            jobs += 1;
-            let before = mean;
-            // The difference of two large numbers could be infinite.
-            mean += number / f64::from(jobs) - before / f64::from(jobs);
-            squares += (number - before) * (number - mean);
-        }
-    }
-    let deviation = (jobs > 1).then(|| (squares / f64::from(jobs - 1)).sqrt());
-    (jobs > 0).then_some(ColumnSummary { jobs: jobs.into(), mean, deviation })
+    let cells = rows.iter().filter(|row| row.is_result()).filter_map(|row| row.get(column));
+    ColumnSummary::of(cells.filter_map(|cell| if let Cell::Number(number) = cell { Some(number) } else { None }))
 }

@@ -79,6 +79,30 @@ impl JobIndex {
         has_experiments: bool,
         query: impl FnOnce(&Table) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
+        self.with_table(has_experiments, |table| query(table)).await
+    }
+
+    /// Like [`Self::read_with`], while the rows have the names of their configurations.
+    pub(super) async fn read_labelled<T: Send + 'static>(
+        &self,
+        has_experiments: bool,
+        labels: BTreeMap<JobId, String>,
+        query: impl FnOnce(&Table) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let labelled = move |table: &mut Table| {
+            labels.iter().for_each(|(&id, label)| table.label(id, label));
+            let result = query(table);
+            labels.keys().for_each(|&id| table.label(id, ""));
+            result
+        };
+        self.with_table(has_experiments, labelled).await
+    }
+
+    async fn with_table<T: Send + 'static>(
+        &self,
+        has_experiments: bool,
+        query: impl FnOnce(&mut Table) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
         let (node, (_, names)) = (self.node.clone(), view(&self.node).await?);
         let mut slot = self.table.clone().lock_owned().await;
         let latest = match slot.as_mut() {
@@ -123,6 +147,12 @@ impl JobIndex {
 }
 
 impl Table {
+    fn label(&mut self, id: JobId, configuration: &str) {
+        for row in self.joined.row_mut(id).into_iter().chain(self.rows.get_mut(&id).map(Box::as_mut)) {
+            row.configuration = configuration.into();
+        }
+    }
+
     /// The rows that are wanted, the newest first.
     pub(super) fn newest_first(&self, is_wanted: impl FnMut(&&SearchRow) -> bool) -> Vec<&SearchRow> {
         let mut rows: Vec<&SearchRow> = self.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect();
@@ -147,6 +177,14 @@ impl Table {
         };
         let mut rows: Vec<&SearchRow> = self.rows.values().rev().map(Box::as_ref).filter(is_own).collect();
         rows.retain(&is_wanted);
+        if !self.reused.is_empty() {
+            // Of the rows with one computation, the oldest stays.
+            let origins = BTreeSet::from_iter(rows.iter().filter_map(|row| row.origin.as_deref()));
+            let mut shown = BTreeSet::from_iter(rows.iter().map(|row| row.id).filter(|id| origins.contains(id)));
+            rows.reverse();
+            rows.retain(|row| row.origin.as_deref().is_none_or(|&origin| shown.insert(origin)) || is_named(row.id));
+            rows.reverse();
+        }
         let count = rows.len();
         let joined = self.joined.all().filter(|(row, is_resumed)| !is_resumed || is_named(row.id));
         rows.extend(joined.map(|(row, _)| row).filter(is_wanted));

@@ -109,6 +109,10 @@ impl JoinedRows {
         Ok(())
     }
 
+    pub(super) fn row_mut(&mut self, id: JobId) -> Option<&mut SearchRow> {
+        self.rows.get_mut(&id).map(|joined| &mut joined.row)
+    }
+
     pub(super) fn has(&self, id: JobId) -> bool {
         self.rows.contains_key(&id)
     }

@@ -10,7 +10,7 @@ mod joined;
 mod query;
 mod row;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::cache::ReusedJob;
@@ -29,7 +29,26 @@ pub(crate) async fn search(
     shared: RouterState,
     ValidJson(request): ValidJson<SearchRequest>,
 ) -> ApiResult<SearchResponse> {
-    shared.index.read_with(request.experiments, move |table| query::run(table, &request)).await.map(Json)
+    let mut labels = BTreeMap::new();
+    if request.group_by.iter().any(|column| column == row::CONFIGURATION) {
+        let ids = selected(&shared.index, request.clone()).await?;
+        labels = crate::configurations::of(&shared.api.node, ids, Vec::new(), &[]).await?.labels();
+    }
+    shared.index.read_labelled(request.experiments, labels, move |table| query::run(table, &request)).await.map(Json)
+}
+
+/// The ids of all rows that a search finds, the newest first.
+pub(crate) async fn selected(index: &JobIndex, request: SearchRequest) -> Result<Vec<JobId>, ApiError> {
+    let has_experiments = request.experiments;
+    let read = move |table: &index::Table| {
+        if table.is_partial {
+            crate::auth::rights::tell_caller(
+                "the oldest jobs were not searched, because there are too many".to_owned(),
+            );
+        }
+        Ok(query::select(table, &request)?.into_iter().map(|row| row.id).collect())
+    };
+    index.read_with(has_experiments, read).await
 }
 
 /// The MLflow runs of some projects, the newest first.

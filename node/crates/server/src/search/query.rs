@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::filter::SearchFilter;
 use super::groups::{self, SortKey, sort_value};
 use super::index::Table;
-use super::row::{FIELDS, Keys, Logged, SearchColumn, SearchRow};
+use super::row::{FIELDS, KeyId, Keys, Logged, SearchColumn, SearchRow};
 use crate::columns::cell::Cell;
 use crate::columns::names;
 use crate::error::ApiError;
@@ -49,7 +49,10 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
     for name in request.columns.iter().flatten() {
         columns.push((name, keys.column(name)?));
     }
-    let rows = select(table, request)?;
+    let mut rows = select(table, request)?;
+    if grouping.iter().any(|(column, _)| *column == SearchColumn::Configuration) {
+        rows.retain(|row| !row.configuration.is_empty());
+    }
     let mut response = SearchResponse { counts: count(&rows), is_partial: table.is_partial, ..Default::default() };
     if request.describe {
         response.columns = describe(&rows, keys);
@@ -127,9 +130,10 @@ fn count(rows: &[&SearchRow]) -> Counts {
 
 fn describe(rows: &[&SearchRow], keys: &Keys) -> Vec<ColumnInfo> {
     let mut columns = vec![(ColumnInfo::default(), None); keys.names.len()];
-    for (key, value) in rows.iter().flat_map(|row| &row.logged) {
+    for (row, (key, value)) in rows.iter().flat_map(|row| row.logged.iter().map(move |logged| (row, logged))) {
         let ((info, first), cell) = (&mut columns[*key as usize], value.cell());
         info.jobs += 1;
+        info.goal = info.goal.or_else(|| row.goal(&keys.names[*key as usize], value));
         if let Logged::Curve(statistic, _) = value
             && info.summary.as_deref().is_none_or(|known| known != statistic.name() && known != "mixed")
         {
@@ -138,6 +142,7 @@ fn describe(rows: &[&SearchRow], keys: &Keys) -> Vec<ColumnInfo> {
         info.varies = info.varies || first.get_or_insert_with(|| cell.clone()).compare(&cell) != Ordering::Equal;
         if let Cell::Number(number) = cell
             && number.is_finite()
+            && row.retracted.is_empty()
         {
             info.min = Some(info.min.map_or(number, |min| min.min(number)));
             info.max = Some(info.max.map_or(number, |max| max.max(number)));
@@ -166,6 +171,13 @@ fn to_json(row: &SearchRow, columns: &[(&str, SearchColumn)], keys: &Keys, all: 
             json.insert(name.replacen("metric", "summary", 1), statistic.name().into());
         }
     }
+    let goal = |(key, value): &(KeyId, Logged)| {
+        let name = Some(&keys.names[*key as usize]).filter(|name| json.contains_key(*name))?;
+        Some((name.clone(), Value::from(row.goal(name, value)?)))
+    };
+    let goals = serde_json::Map::from_iter(row.logged.iter().filter_map(goal));
+    json.extend((!goals.is_empty()).then(|| ("goals".to_owned(), goals.into())));
+    json.extend((!row.retracted.is_empty()).then(|| ("retracted".to_owned(), Value::from(&*row.retracted))));
     json.extend(row.waiting.map(|count| ("waiting".to_owned(), count.into())));
     json.extend(row.is_archived.then(|| ("archived".to_owned(), true.into())));
     json
@@ -192,7 +204,8 @@ mod tests {
         for (day, (name, user, loss, params)) in (0..).zip(jobs) {
             let id = JobId::only(GroupId::v7(day * 86_400_000, [0; 10]));
             let tags = (name == "b").then(|| ("baseline".to_owned(), String::new())).into_iter().collect();
-            let line = JobLine { name: name.to_owned(), user: user.to_owned(), tags, ..JobLine::default() };
+            let state = JobStatus::Completed;
+            let line = JobLine { name: name.to_owned(), user: user.to_owned(), tags, state, ..JobLine::default() };
             let mut metric = MetricSummary::of(Scalar::Number(0.4.into()), 0, 0);
             metric.push(Scalar::Number(loss.into()), 1, 0);
             let summary = Summary { metrics: [("loss".to_owned(), metric)].into(), ..Summary::default() };

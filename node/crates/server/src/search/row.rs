@@ -7,6 +7,7 @@ use api::error::ErrorBody;
 use api::job::{JobLine, JobStatus, columns};
 use api::track::{MetricInfo, ScriptError, TrackingInfo};
 use proto::JobId;
+use proto::experiment::marks::{MetricGoals, goal};
 use proto::model::statistic::{MetricView, Statistic};
 use proto::model::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
@@ -18,6 +19,8 @@ use crate::experiments::{Experiment, is_only_submitter};
 
 /// Maximum number of characters of a text in the index. The job itself has the whole text.
 const TEXT_MAX: usize = 300;
+
+pub(super) const CONFIGURATION: &str = "configuration";
 
 /// The columns that every job has.
 pub(super) const FIELDS: [(&str, SearchColumn); 13] = [
@@ -65,6 +68,8 @@ pub(super) enum SearchColumn {
     Logged(KeyId),
     /// Another column of a metric, with its place in [`METRIC_KINDS`].
     Metric(KeyId, usize),
+    /// Only has values while a search groups by it.
+    Configuration,
     /// A metric, parameter or tag that no job has.
     Absent,
 }
@@ -88,6 +93,12 @@ pub(super) struct SearchRow {
     pub(super) is_part: bool,
     /// Whether an experiment with several jobs stands for it. `joined.rs` sets this.
     pub(super) is_joined: bool,
+    /// The job whose result it has reused.
+    pub(super) origin: Option<Box<JobId>>,
+    /// The reason of its retraction. Empty without one.
+    pub(super) retracted: Box<str>,
+    pub(super) goals: MetricGoals,
+    pub(super) configuration: Box<str>,
     /// Whether it is a script that has only submitted jobs.
     pub(super) is_only_submitter: bool,
     /// For the row of an array, the number of its waiting jobs.
@@ -124,6 +135,7 @@ impl Keys {
             Some((kind, metric)) if let Some(at) = METRIC_KINDS.iter().position(|it| *it == kind) => {
                 Ok(find(&format!("metric:{metric}"), &|key| SearchColumn::Metric(key, at)))
             }
+            None if name == CONFIGURATION => Ok(SearchColumn::Configuration),
             _ => FIELDS.iter().find(|(field, _)| *field == name).map(|(_, column)| *column).ok_or_else(|| {
                 let fields = FIELDS.map(|(field, _)| field).join(", ");
                 let hint = format!(
@@ -159,7 +171,9 @@ impl Logged {
         let shown = metric.get(None);
         let number = |kind| if let Some(Scalar::Number(it)) = metric_cell(metric, kind) { it.get() } else { f64::NAN };
         match shown.value {
-            Scalar::Number(value) if metric.summary.count == 1 && !value.get().is_nan() => {
+            Scalar::Number(value)
+                if metric.summary.count == 1 && metric.chosen == Statistic::Last && !value.get().is_nan() =>
+            {
                 Self::Number { value: value.get(), step: metric.summary.step as f64 }
             }
             Scalar::Number(_) => Self::Curve(shown.statistic, METRIC_KINDS.map(number).into()),
@@ -225,6 +239,10 @@ impl SearchRow {
             is_archived: line.archived,
             is_part: line.parent.is_some(),
             is_joined: false,
+            origin: line.reused_from.as_ref().and_then(|id| id.parse().ok()).map(Box::new),
+            retracted: shortened(&line.retracted),
+            goals: line.goals.clone(),
+            configuration: Box::default(),
             is_only_submitter: is_only_submitter(summary),
             waiting: line.array.map(|counts| counts.queued),
             project: line.project.as_str().into(),
@@ -258,6 +276,17 @@ impl SearchRow {
         row
     }
 
+    /// Whether its numbers belong into a mean.
+    pub(super) fn is_result(&self) -> bool {
+        self.state == JobStatus::Completed && self.retracted.is_empty()
+    }
+
+    /// The declared goal of one of its values, if that is a metric.
+    pub(super) fn goal(&self, column: &str, value: &Logged) -> Option<i8> {
+        let chosen = if let Logged::Curve(statistic, _) = value { *statistic } else { Statistic::Last };
+        Some(goal(&self.goals, column.strip_prefix("metric:")?, chosen)).filter(|goal| *goal != 0)
+    }
+
     /// Its name, or else its command.
     pub(super) fn title(&self) -> &str {
         if self.name.is_empty() { &self.command } else { &self.name }
@@ -285,6 +314,7 @@ impl SearchRow {
             SearchColumn::Duration => time(self.duration_ms),
             SearchColumn::Logged(key) => logged(key).map(Logged::cell),
             SearchColumn::Metric(key, at) => logged(key)?.metric_cell(at),
+            SearchColumn::Configuration => text(&self.configuration),
             SearchColumn::Absent => None,
         }
     }

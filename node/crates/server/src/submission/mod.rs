@@ -298,6 +298,7 @@ pub async fn accept(
     names: &Names,
 ) -> ApiResult<SubmitResponse> {
     rights::check_submission(node, &spec).await?;
+    crate::params::check_sweep(&spec)?;
     run_time::apply(node, group, &mut spec)?;
     shells::settle(node, &mut spec).await?;
     let jobs = spec.len();
@@ -315,7 +316,8 @@ pub async fn accept(
     let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
     rights::note_target(accepted.group);
     versions::record_inputs(node, accepted.group, &inputs).await?;
-    let events = proto::corrections::settings_events(accepted.group, &settings.values, &settings.left_out);
+    let mut events = proto::corrections::settings_events(accepted.group, &settings.values, &settings.left_out);
+    events.extend(proto::experiment::marks::goals_event(JobId::only(accepted.group), &settings.goals));
     if !events.is_empty() {
         node.write_all(events).await?;
     }

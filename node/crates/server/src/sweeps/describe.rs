@@ -82,7 +82,7 @@ impl<'a> Described<'a> {
     /// A key by which better trials come first. `None` without a value, and for a hidden trial.
     fn rank(&self, number: u32, trial: &Trial) -> Option<(u8, std::cmp::Reverse<u64>, Float, u32)> {
         let state = trial.job_state.unwrap_or(JobState::Queued);
-        let (value, _) = trial.value().filter(|_| !trial.is_hidden)?;
+        let (value, _) = trial.value().filter(|_| !trial.is_hidden && !trial.is_retracted)?;
         let (class, reached, loss) = self.definition().rank(state, trial.record(), value)?;
         Some((class, reached, loss, number))
     }
@@ -385,7 +385,7 @@ impl<'a> Described<'a> {
 }
 
 fn with_finite_value((number, trial): (u32, &Trial)) -> Option<(u32, &Trial, f64)> {
-    let (value, _) = trial.value().filter(|(value, _)| value.is_finite() && !trial.is_hidden)?;
+    let (value, _) = trial.value().filter(|(value, _)| value.is_finite() && !trial.is_hidden && !trial.is_retracted)?;
     Some((number, trial, value))
 }
 

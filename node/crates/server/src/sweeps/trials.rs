@@ -37,6 +37,8 @@ pub(super) struct Trial {
     pub(super) has_lost_origin: bool,
     /// Whether it was archived or deleted. It is then in no list, and never the best.
     pub(super) is_hidden: bool,
+    /// It is then listed, but never the best.
+    pub(super) is_retracted: bool,
     pub(super) worker: Option<NodeId>,
     pub(super) attempts: u32,
     pub(super) started_unix_ms: Option<u64>,
@@ -133,6 +135,7 @@ impl Trial {
             has_restarted_from_zero: job.marks.tags.get(FROM_ZERO_TAG).is_some_and(|(_, value)| value.is_some()),
             has_lost_origin,
             is_hidden: job.marks.is_hidden(),
+            is_retracted: job.marks.retraction().is_some(),
             worker: job.counted().map(|(key, _)| key.worker),
             attempts: u32::try_from(job.rounds().count()).unwrap_or(u32::MAX),
             started_unix_ms: starts.chain(ran().map(|finished| finished.started_unix_ms)).min(),

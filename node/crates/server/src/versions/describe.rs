@@ -188,10 +188,15 @@ pub(super) async fn names(node: &NodeHandle, nodes: Vec<proto::NodeId>) -> Resul
 }
 
 /// The services that have pinned a manifest. Blocks.
-fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeError> {
+pub(crate) fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeError> {
     let pins = PINS.values(node)?.into_iter();
     let names: BTreeSet<String> = pins.filter(|pin| pin.manifest == manifest).map(|pin| pin.service).collect();
     Ok(names.into_iter().collect())
+}
+
+/// The content of the version of a dataset that `reference` names.
+pub(crate) async fn content_of_dataset(node: &NodeHandle, reference: &str) -> Result<ContentId, ApiError> {
+    Ok(Found::new(node, AssetKind::Dataset, reference).await?.version.manifest)
 }
 
 pub(crate) async fn lineage(node: NodeHandle, Path(id): Path<String>) -> ApiResult<LineageJob> {

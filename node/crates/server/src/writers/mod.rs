@@ -57,6 +57,8 @@ pub(crate) struct FoundWriter {
     pub(crate) path: String,
     pub(crate) role: FileRole,
     pub(crate) was_submitted: bool,
+    /// Whether it got the content under another path.
+    pub(crate) is_copy: bool,
     /// A script that was started by hand counts as the writer of whatever has changed while it ran, also of an edit.
     pub(crate) is_by_hand: bool,
 }
@@ -131,7 +133,8 @@ impl WriterIndex {
                 let Some(&(_, is_copy, _, path)) = same else { continue };
                 let was_submitted =
                     is_copy || list.submitted().get(path).and_then(proto::results::content) == Some(*content);
-                let writer = FoundWriter { job, path: path.into(), role: list.role(path), was_submitted, is_by_hand };
+                let writer =
+                    FoundWriter { job, path: path.into(), role: list.role(path), was_submitted, is_copy, is_by_hand };
                 if is_copy { &mut copiers[at] } else { &mut found[at] }.push(writer);
             }
         }

@@ -1,17 +1,16 @@
 // Compares up to 500 jobs. The table shows the baseline and a few jobs at a time, the best first. The charts show all
 // jobs, and colour those of the table.
 
-import { html, useMemo } from '../../vendor/preact.js';
+import { html } from '../../vendor/preact.js';
 import { stylesOf } from '../../charts/colors.js';
 import { jobLabels } from '../../charts/entries.js';
 import { COLORS, completeAxis } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
-import { followersOf } from '../../core/groups.js';
 import {
   byImportance,
   COMPARE_MAX,
-  direction,
+  goalOf,
   idFilter,
   kindOf,
   nameOf,
@@ -19,7 +18,7 @@ import {
   STATISTICS,
 } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { paramKind } from '../../core/relevance.js';
+import { direction, paramKind } from '../../core/relevance.js';
 import { param, params, setParams, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Select } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
@@ -86,12 +85,12 @@ function Comparison({ ids, jobs: rows, infos }) {
   const differing = [true, false].flatMap((isText) =>
     names('param', (info) => info.varies && isText === (info.min === null)),
   );
-  const followers = useMemo(() => followersOf(rows, differing), [infos]);
-  const varied = differing.filter((name) => !followers.includes(name) && paramKind(name) !== 'Place');
-  const columns = [...varied, 'duration', ...metrics, ...followers];
+  const varied = differing.filter((name) => paramKind(name) !== 'Place');
+  const columns = [...varied, 'duration', ...metrics];
   const goal = metrics.find((name) => nameOf(name) === param('metric')) ?? metrics[0] ?? 'duration';
   const jobs = useStatistic(ids, rows, goal);
-  const sign = { highest: 1, lowest: -1 }[param('best')] ?? (direction(goal) || (metrics.length ? 1 : -1));
+  const usualSign = goalOf(rows, goal) || direction(goal) || (metrics.length ? 1 : -1);
+  const sign = { highest: 1, lowest: -1 }[param('best')] ?? usualSign;
   const chosen = params('parallel').filter((column) => column !== goal);
   const axes = [...(chosen.length ? chosen : varied.slice(0, AXES_MAX)), goal].map((column) => ({
     column,

@@ -3,7 +3,7 @@
 import { html, useState } from '../../vendor/preact.js';
 import { LineKey } from '../../charts/curves.js';
 import { byName, delta, duration, isNumeric, metric, plural, value } from '../../core/format.js';
-import { byImportance, direction, emptyText, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
+import { byImportance, emptyText, goalOf, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
 import { labelsFor } from '../../core/labels.js';
 import { byParamKind } from '../../core/relevance.js';
 import { experimentHref, param, setParams } from '../../core/route.js';
@@ -59,7 +59,7 @@ export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemov
     />
   `;
   const line = (column) => html`
-    <${Line} key=${column} sign=${column === goal ? sign : direction(column)} ...${{ column, rows, jobs }} />
+    <${Line} key=${column} sign=${column === goal ? sign : goalOf(rows, column)} ...${{ column, rows, jobs }} />
   `;
   return html`
     <${Section} title="Values" note=${plural(different.length, 'difference')} actions=${actions}>

@@ -60,6 +60,7 @@ export default function Job({ parts }) {
     <${ErrorNotice} error=${error} />
     ${job.progress && html`<${Progress} ...${job.progress} />`}
     ${['queued', 'preparing'].includes(job.state) && html`<${WhyWaiting} url="${url}/explanation" />`}
+    ${job.retracted && html`<${Notice} kind="failed">This result was retracted: ${job.retracted}<//>`}
     ${job.paused && html`<${Notice} kind="warning">${sentence(job.paused)}<//>`}
     ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
     ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}

@@ -8,7 +8,7 @@ import { COLORED_GROUPS, isHidden, useStyles } from '../../charts/legend.js';
 import { COLORS } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { count, plural, sum } from '../../core/format.js';
-import { allOf, COMPARE_MAX, direction, idFilter, quote } from '../../core/job.js';
+import { allOf, COMPARE_MAX, idFilter, quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, setParams } from '../../core/route.js';
 import { Pending, Select } from '../../ui/basics.js';
@@ -24,9 +24,10 @@ const COUNTS = [COLORS, JOBS_AT_FIRST, 200, COMPARE_MAX];
 async function loadLeading(request, infos, signal) {
   const [goal] = mainMetrics(infos);
   if (!goal || request.group_by.length) return { best: [], first: [] };
+  const sign = infos.find(({ name }) => name === goal)?.goal ?? 0;
   const measured = { ...request, filter: allOf([request.filter, quote(goal)]) };
   const [best, first] = await Promise.all([
-    direction(goal) && search({ ...measured, sort: [direction(goal) > 0 ? `-${goal}` : goal], limit: 1 }, signal),
+    sign && search({ ...measured, sort: [sign > 0 ? `-${goal}` : goal], limit: 1 }, signal),
     search({ ...measured, limit: COLORS }, signal),
   ]);
   return { best: best.rows ?? [], first: first.rows };

@@ -3,7 +3,8 @@
 
 import { capitalized, count, delta, duration, isNumeric, metric, parameter, sum, time } from '../../core/format.js';
 import { spreadText } from '../../core/groups.js';
-import { byImportance, direction, kindOf, nameOf, splitColumn, STATISTICS } from '../../core/job.js';
+import { byImportance, kindOf, nameOf, splitColumn, STATISTICS } from '../../core/job.js';
+import { direction } from '../../core/relevance.js';
 import { labelsFor } from '../../core/labels.js';
 import { byParamKind, paramKind } from '../../core/relevance.js';
 
@@ -215,19 +216,20 @@ export function labelsOf({ name, width, textWidth }, jobs, measure) {
   return labelsFor(texts, Math.floor((width - CELL_PADDING) / letter));
 }
 
-/** The best value of each metric whose name says what is better. */
+/** The best value of each metric with a declared goal. */
 export function bestValues(infos) {
-  const metrics = infos.filter(({ name, varies }) => varies && isMetric(name) && direction(name));
-  return new Map(metrics.map(({ name, min, max }) => [name, direction(name) < 0 ? min : max]));
+  const metrics = infos.filter(({ goal, varies }) => varies && goal);
+  return new Map(metrics.map(({ name, goal, min, max }) => [name, goal < 0 ? min : max]));
 }
 
 /** The same for the means of groups. */
-export function bestMeans(groups) {
+export function bestMeans(groups, infos) {
+  const goals = new Map(infos.map(({ name, goal }) => [name, goal]));
   const best = new Map();
   for (const [name, { mean }] of groups.length > 1
     ? groups.flatMap((group) => Object.entries(group.summaries ?? {}))
     : [])
-    if (direction(name) && !((mean - best.get(name)) * direction(name) < 0)) best.set(name, mean);
+    if (goals.get(name) && !((mean - best.get(name)) * goals.get(name) < 0)) best.set(name, mean);
   return best;
 }
 

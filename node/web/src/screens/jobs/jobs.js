@@ -92,7 +92,7 @@ export function Jobs({ project }) {
             <//>
           `
         }
-        <${GroupChooser} infos=${result.infos} query=${tableQuery(project)} />
+        <${GroupChooser} infos=${result.infos} />
         ${layout !== 'only' && html`<${ColumnChooser} infos=${infos} shown=${shown} />`}
         <${Export} result=${result} />
         <${Segments}

@@ -50,7 +50,7 @@ export function JobTable({ result, columns, baseline, selection, cursor, isClose
   );
   const labels = new Map(columns.map((column) => [column.name, labelsOf(column, listed, measure)]));
   const context = { baseline, labels, valuesOf, best: bestValues(result.infos) };
-  const bestOfGroups = bestMeans(result.groups);
+  const bestOfGroups = bestMeans(result.groups, result.infos);
   const cells = (job) =>
     columns.map((column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column, context)}</td>`);
 
@@ -194,6 +194,7 @@ function content(job, { name: column, info, deltaWidth }, { baseline, best, labe
     const notes = [
       job === baseline && 'baseline',
       job.waiting && `${count(job.waiting)} waiting`,
+      job.retracted && html`<span class="worse" title=${job.retracted}>retracted: ${job.retracted}</span>`,
       job.archived && 'archived',
       job.error && html`<span class="worse" title=${job.error}>${job.error}</span>`,
       job.experiment && (job.experiment.is_pipeline ? 'pipeline' : 'resumed'),

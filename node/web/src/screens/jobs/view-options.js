@@ -1,8 +1,8 @@
 // The controls that shape the job table: its columns, its groups, and views that are saved in the cluster.
 
 import { html, useRef, useState } from '../../vendor/preact.js';
-import { get, maySubmit, path, search, send } from '../../core/api.js';
-import { followersOf, settingsOf } from '../../core/groups.js';
+import { get, maySubmit, path, send } from '../../core/api.js';
+import { CONFIGURATION } from '../../core/groups.js';
 import { kindOf, nameOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { hrefWith, params, setParams } from '../../core/route.js';
@@ -11,17 +11,15 @@ import { act, ask, Field, Menu, Popover } from '../../ui/overlays.js';
 import { allColumns, KIND_TITLES, titleOf } from './columns.js';
 
 const LISTED_MAX = 100;
-const SAMPLED_JOBS = 1000;
 
 const toggled = (list, item) => (list.includes(item) ? list.filter((other) => other !== item) : [...list, item]);
 /** An empty list would mean the default columns. */
 const setColumns = (columns) => setParams({ column: columns.length ? columns : 'name' });
 
-/** `query` finds the jobs that `infos` describes. */
-export function GroupChooser({ infos, query }) {
+export function GroupChooser({ infos }) {
   const chosen = params('group');
   const text = chosen.length > 2 ? `By ${chosen.length} columns` : `By ${chosen.map(nameOf).join(', ')}`;
-  const content = () => html`<${GroupList} infos=${infos} query=${query} />`;
+  const content = () => html`<${GroupList} infos=${infos} />`;
   return html`<${Popover}
     text=${html`<span class="cut">${chosen.length ? text : 'Group'}</span>`}
     kind="group-chooser"
@@ -29,24 +27,15 @@ export function GroupChooser({ infos, query }) {
   />`;
 }
 
-function GroupList({ infos, query }) {
+function GroupList({ infos }) {
   const [text, setText] = useState('');
-  const [chosen, [ignored, setIgnored]] = [params('group'), useState('')];
-  const varied = infos.filter((info) => kindOf(info.name) === 'param' && info.varies).map((info) => info.name);
-  const columns = [...new Set([...varied, ...settingsOf(infos)])];
+  const chosen = params('group');
   // The chosen ones come first, but do not move while the list is open.
   const [first] = useState(chosen);
   const logged = infos.filter((info) => kindOf(info.name) !== 'metric').sort((one, other) => other.varies - one.varies);
   const all = new Set([...first, ...logged.map((info) => info.name), 'name', 'state', 'project', 'user', 'node']);
   const found = [...all].filter((name) => name.toLowerCase().includes(text.toLowerCase()));
   const setGroups = (group) => setParams({ group, hide: [], only: [], ...(!group.length && { closed: '' }) });
-  async function average() {
-    const { rows } = await search({ ...query, sort: [], group_by: [], columns, limit: SAMPLED_JOBS });
-    const followers = followersOf(rows, columns);
-    const settings = settingsOf(infos, followers);
-    setIgnored(followers.map(nameOf).join(', '));
-    setGroups(settings.length ? settings : ['project']);
-  }
   const entry = (column) => html`
     <${Checkbox} key=${column} checked=${chosen.includes(column)} onChange=${() => setGroups(toggled(chosen, column))}>
       <span class="breakable">${titleOf(column)}</span>
@@ -57,10 +46,10 @@ function GroupList({ infos, query }) {
     <div class="stack">
       <${SearchInput} label="Find a column" value=${text} onChange=${setText} />
       <div class="row wrap">
-        <${Button} disabled=${!columns.length} onClick=${() => act(average)}>Average over seeds<//>
+        <${Button} onClick=${() => setGroups([CONFIGURATION])}>Average over seeds<//>
         <${Button} kind="quiet push" disabled=${!chosen.length} onClick=${() => setGroups([])}>No groups<//>
       </div>
-      ${chosen.length > 0 && ignored && html`<small>Treated like a seed: ${ignored}</small>`}
+      ${chosen.includes(CONFIGURATION) && html`<small>Only completed runs are shown, and each seed once.</small>`}
       ${found.slice(0, LISTED_MAX).map(entry)}
       ${found.length > LISTED_MAX && html`<small>Type to find ${found.length - LISTED_MAX} more.</small>`}
     </div>

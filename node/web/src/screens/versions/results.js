@@ -3,7 +3,7 @@
 import { html } from '../../vendor/preact.js';
 import { get, path, search } from '../../core/api.js';
 import { metric } from '../../core/format.js';
-import { byImportance, direction, idFilter, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
+import { byImportance, goalOf, idFilter, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref } from '../../core/route.js';
 
@@ -53,8 +53,8 @@ export function useJobColumns(rows, most, { hasSteps = false } = {}) {
   const link = (job) => job && html`<a class="link" href=${jobHref(job.id)} title=${jobName(job)}>${jobName(job)}</a>`;
   const names = [...new Set(jobs.flatMap(Object.keys))].filter((name) => kindOf(name) === 'metric');
   function column(name, index) {
-    const score = (job) => direction(name) * job?.[name];
-    const best = jobs.length > 1 && direction(name) ? Math.max(...jobs.map(score).filter(Number.isFinite)) : NaN;
+    const score = (job) => goalOf(jobs, name) * job?.[name];
+    const best = jobs.length > 1 && goalOf(jobs, name) ? Math.max(...jobs.map(score).filter(Number.isFinite)) : NaN;
     const cell = (job) => (score(job) === best ? html`<b>${metric(job[name])}</b>` : metric(job?.[name]));
     return [`${statisticOf(jobs, name)} ${nameOf(name)}`, (row) => cell(jobOf(row)), index ? 'number wide' : 'number'];
   }

@@ -303,6 +303,7 @@ impl BlobStore {
         drop(list);
         drop((going, gone));
         self.directories.spare.watches.read_events();
+        self.directories.reads.read_events();
         self.save_stamps();
     }
 

@@ -12,11 +12,12 @@ pub(crate) struct Collected {
     pub(crate) update: Option<Box<TrackUpdate>>,
     /// What a job with the option `cache` has read.
     pub(crate) trace: Option<Box<proto::reuse::trace::TraceSummary>>,
+    pub(crate) used: Option<proto::experiment::used::UsedFiles>,
 }
 
 impl From<AttemptFinished> for Collected {
     /// For an attempt that has left no files.
     fn from(finished: AttemptFinished) -> Self {
-        Self { finished: Box::new(finished), inline: Vec::new(), update: None, trace: None }
+        Self { finished: Box::new(finished), inline: Vec::new(), update: None, trace: None, used: None }
     }
 }

@@ -56,7 +56,7 @@ pub(crate) fn remove_orphans(home: &Home) {
     }
 }
 
-fn load(home: &Home, attempt: AttemptId) -> io::Result<Masks> {
+pub(crate) fn load(home: &Home, attempt: AttemptId) -> io::Result<Masks> {
     match std::fs::read_to_string(path(home, attempt)) {
         Ok(text) => Ok(Masks::new([text.as_str()])),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Masks::default()),

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::jobs::attempt::layout::{PARAMS_FILE, note_in_log, track_path};
+use crate::jobs::attempt::layout::{PARAMS_FILE, note_in_log, track_path, work_dir};
 use crate::jobs::{Jobs, LocalAttempt};
 use exec::protocol::LOG_MODE;
 use local::home::Home;
@@ -49,6 +49,27 @@ pub(crate) fn warn_if_from_zero(run: &LocalAttempt) {
         note_in_log(run, &format!("warning: this trial starts again from zero; {FROM_ZERO_HINT}"));
         let _ = append(&run.context.home, run.attempt, &json!(["t", FROM_ZERO_TAG, "true"]));
     }
+}
+
+/// A parameter that cannot have reached a trial with an objective. The sweep would name a best value that nothing has
+/// used. `None` in any doubt. Blocks.
+pub(crate) fn unused_parameter(run: &LocalAttempt) -> Option<String> {
+    let JobRole::Trial(trial) = &run.spec.role else { return None };
+    trial.objective.as_ref().filter(|_| run.checkpoint.is_none() && run.spec.round().len() <= 1)?;
+    let path = work_dir(&run.context.home, run).join(PARAMS_FILE);
+    let notes_reads = !rustix::fs::statvfs(&path).ok()?.f_flag.contains(rustix::fs::StatVfsMountFlags::NOATIME);
+    if !notes_reads || path.symlink_metadata().ok()?.accessed().ok()? != std::time::UNIX_EPOCH {
+        return None;
+    }
+    let is_passed = |value: &Value| {
+        let text = spelling::python(value);
+        // Lists, flags, missing values and texts that need quotes have several spellings, or none.
+        !(value.is_number() || value.is_string())
+            || text.contains(['\'', '"', '\\', '\n', '$', '`'])
+            || run.spec.command.iter().any(|word| word.contains(&text) || word.contains(&value.to_string()))
+    };
+    let params: serde_json::Map<String, Value> = serde_json::from_str(&run.spec.params_json).ok()?;
+    params.into_iter().find(|(_, value)| !is_passed(value)).map(|(name, _)| name)
 }
 
 /// The first line of the track file. `None` unless `run` is a trial.

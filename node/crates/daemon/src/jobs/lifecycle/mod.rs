@@ -96,7 +96,8 @@ enum AttemptStage {
 
 /// Reports the end of an attempt. Its last metrics come first: whoever sees the end also sees all results.
 fn report_end(collected: Collected, reports: &mut Vec<TaskReport>) {
-    let Collected { finished, inline, update, trace } = collected;
+    let Collected { finished, inline, update, trace, used } = collected;
+    reports.extend(used.map(|used| TaskReport::Input(Input::Tracked(used.event(finished.attempt)))));
     reports.extend(trace.map(|trace| TaskReport::Input(Input::Tracked(trace.event()))));
     reports.extend(update.map(TaskReport::Tracked));
     reports.push(TaskReport::Input(Input::Ended { finished, inline }));

@@ -53,7 +53,9 @@ fn write_anew(path: &Path, text: &str) -> Result<(), StartFailure> {
     let write = || {
         let mut file = std::fs::File::create_new(path)?;
         file.write_all(text.as_bytes())?;
-        file.set_modified(blobs::time_of_content(text.as_bytes()))
+        // The time of access shows later whether a trial has read its parameters.
+        let times = std::fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH);
+        file.set_times(times.set_modified(blobs::time_of_content(text.as_bytes())))
     };
     write().or_else(|_| std::fs::remove_file(path).and_then(|()| write())).map_err(|error| system(&error))
 }

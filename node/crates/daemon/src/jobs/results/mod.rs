@@ -10,6 +10,7 @@ pub mod reported;
 pub(crate) mod runtime_info;
 pub mod times;
 pub(crate) mod traceback;
+pub(crate) mod used;
 pub mod written;
 
 pub use crate::jobs::tracks::tracking;

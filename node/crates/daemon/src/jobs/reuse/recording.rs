@@ -30,6 +30,7 @@ use crate::error::NodeError;
 use crate::jobs::accounts::with_rights_of;
 use crate::jobs::attempt::collected::Collected;
 use crate::jobs::attempt::layout::{attempt_dir, log_path, note_in_log, trace_path, work_dir};
+use crate::jobs::attempt::masks;
 use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
 use crate::jobs::environments::request_of;
 use crate::jobs::tracks::tracking::store_listed;
@@ -63,7 +64,7 @@ pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, shell: Option<&ShellPython>
     add_zones_of_node(jobs, run, order, &mut zones);
     let mut events = vec![TraceEvent::Began(zones, owner, python)];
     events.extend(order.start.env.contains_key(RESTORED_VARIABLE).then(|| TraceEvent::Doubt(CONTINUES.to_owned())));
-    events.extend(inputs_of_environment(jobs, run));
+    events.extend(inputs_of_environment(jobs, run).into_iter().map(TraceEvent::Inside));
     let mut bytes = Vec::new();
     events.iter().for_each(|event| records::append(&mut bytes, event));
     let write = || {
@@ -102,14 +103,14 @@ fn add_zones_of_node(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder, zones: &
     }
 }
 
-/// Blocks.
-fn inputs_of_environment(jobs: &Jobs, run: &LocalAttempt) -> Vec<TraceEvent> {
+/// The submitted files from which the Python environment is built. Blocks.
+pub(crate) fn inputs_of_environment(jobs: &Jobs, run: &LocalAttempt) -> Vec<Observation> {
     let Some(wanted) = &run.spec.environment else { return Vec::new() };
     let request = request_of(jobs, run, wanted, &work_dir(&run.context.home, run));
     // If the list of packages cannot be read, any file may belong to it.
     let inputs = request.ok().and_then(|request| request.inputs().ok());
     let all = || vec![Observation::new(Aspect::Below("*".to_owned()), "")];
-    inputs.unwrap_or_else(all).into_iter().map(TraceEvent::Inside).collect()
+    inputs.unwrap_or_else(all)
 }
 
 /// The events of an attempt, up to the first that cannot be read. `None` if it was not traced. Blocks.
@@ -206,13 +207,21 @@ async fn store_events(
     trace.allow_own_results(named.dated.into_keys().collect());
     let mut hashed = None;
     as_user(&mut |node| hashed = Some(trace.hash_outside(node)))?;
-    let mut room = SEARCHED_BYTES_MAX;
+    // Personal tokens do not count, so a hit would hand one to a colleague.
+    let credentials =
+        masks::load(&run.context.home, run.attempt).map_err(|error| NodeError::Invalid(error.to_string()))?;
+    let (mut room, may_have_token, mut has_credential) = (SEARCHED_BYTES_MAX, trace.variables.may_have_token(), false);
     let read = |content, size: u64| {
         room = room.checked_sub(size).filter(|_| size <= SEARCHED_FILE_MAX)?;
         // An output that cannot be read counts like one that is too large.
-        run.context.blobs.read_small(content, size).ok()
+        let mut bytes = run.context.blobs.read_small(content, size).ok()?;
+        has_credential |= may_have_token && credentials.apply(&mut bytes);
+        Some(bytes)
     };
     let outside = trace.outside(hashed.unwrap_or_default(), &start_of_log(run)?, read);
+    if has_credential {
+        jobs.forbid_reuse(run.attempt.job, "has written a credential into its results".to_owned()).await?;
+    }
     let blobs = run.context.blobs.promising();
     let put = |list: &[u8]| Ok::<ListRef, NodeError>((blobs.put_bytes(list)?, list.len() as u64));
     let [submitted, other] = trace.inside().map(|list| put(&list).map(|at| (at, files.digest(observations(&list)))));

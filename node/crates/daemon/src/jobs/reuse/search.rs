@@ -230,6 +230,7 @@ impl<'a> ResultSearch<'a> {
         }
         twins.retain(|_| !is_futile);
         let why = if let Some(why) = why { why } else { self.explain(key, &near).await? };
+        let why = self.shell.iter().fold(why, shells::without_values);
         Ok(Finding::Nothing { twins, why })
     }
 
@@ -317,6 +318,9 @@ impl<'a> ResultSearch<'a> {
 
     /// Why the result of a job that has ended cannot be used.
     async fn flaw(&mut self, job: JobId, record: &JobRecord) -> Result<Option<String>, NodeError> {
+        if let Some(retraction) = self.jobs.context.group(job.group)?.and_then(|group| group.retraction(record)) {
+            return Ok(Some(format!("was retracted: {}", retraction.why)));
+        }
         if let Some(flaw) = self.flaw_of_result(job, record).await? {
             return Ok(Some(flaw.to_owned()));
         }

@@ -42,3 +42,24 @@ pub(super) fn difference(
         "{subject} from job {job}{cause}; if that changes no result, put withhold = {names:?} into fnode.toml"
     ))
 }
+
+/// All readers of a job see why it runs, and a path or a port in that reason may come from a private variable. Its name
+/// takes the place of its value.
+pub(super) fn without_values(why: String, shell: &Shell) -> String {
+    const VALUE_MIN: usize = 4;
+    let mut private = Vec::from_iter(
+        shell.values.iter().filter(|(name, value)| value.len() >= VALUE_MIN && !shell.shown.contains(*name)),
+    );
+    private.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+    let is_of_word = |letter: char| letter.is_alphanumeric() || "-_".contains(letter);
+    private.into_iter().fold(why, |why, (name, value)| {
+        let mut shown = String::new();
+        let mut rest = why.as_str();
+        while let Some((before, after)) = rest.split_once(value.as_str()) {
+            let is_whole = !before.ends_with(is_of_word) && !after.starts_with(is_of_word);
+            shown.extend([before, if is_whole { "$" } else { "" }, if is_whole { name } else { value }]);
+            rest = after;
+        }
+        shown + rest
+    })
+}

@@ -87,6 +87,12 @@ pub fn require(project: &str, level: Level) -> Result<(), ApiError> {
     Ok(checked.map(drop)?)
 }
 
+/// Like [`require`], for a preview. The audit does not note it.
+pub(crate) fn has_level(project: &str, level: Level) -> bool {
+    to_check()
+        .is_ok_and(|rights| rights.is_none_or(|rights| rights.policy.check(&rights.actor, project, level).is_ok()))
+}
+
 /// Fails if the caller cannot have this level in any project.
 pub fn require_scope(needs: Level) -> Result<(), ApiError> {
     let Some(rights) = to_check()? else { return Ok(()) };

@@ -8,6 +8,7 @@ use crate::describe::cached_run::NAME_TAG;
 use crate::describe::{self, Names};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::experiments::ExperimentReader;
 use crate::lookup::parts::{later_rounds, rounds};
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::mlflow::check_unregistered;
@@ -83,15 +84,35 @@ pub(crate) async fn delete(node: NodeHandle, Path(id): Path<String>) -> ApiResul
     Ok(done("delete", To::Job(id), text))
 }
 
-/// The events that delete a job with its parts, or a sweep with its rounds. Blocks.
+/// The events that delete a job with its parts and those that it resumes, or a sweep with its rounds. Blocks.
 fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
-    [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).try_for_each(|job| check_unregistered(node, job))?;
+    let mut whole = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).chain(resumed_by(node, id)?);
+    whole.try_for_each(|job| check_unregistered(node, job))?;
     Ok(deleted_with(node, id)?.into_iter().rev().map(|job| Event::Marked { job, mark: Mark::Deleted }).collect())
 }
 
-/// The job, and the rounds and parts that go with it. Blocks.
+/// The earlier jobs of the experiment that `id` ends, as far as no other job continues them. Blocks.
+fn resumed_by(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
+    let names = Names::default();
+    let reader = ExperimentReader::new(node, &names);
+    let earlier = reader.read(id)?.map(|whole| whole.earlier_jobs).unwrap_or_default();
+    if earlier.is_empty() {
+        return Ok(earlier);
+    }
+    let mut continued = BTreeSet::new();
+    for found in node.all_groups(GroupFilter { hidden: true, ..GroupFilter::default() }) {
+        let (group, record) = found?;
+        let is_other = !record.marks.deleted && group != id.group && !earlier.contains(&JobId::only(group));
+        continued
+            .extend(record.submitted.filter(|_| is_other).and_then(|it| Some(it.spec.options.resume.as_ref()?.job)));
+    }
+    Ok(earlier.into_iter().rev().take_while(|job| !continued.contains(job) && !continued.contains(&id)).collect())
+}
+
+/// The job, and the rounds, parts and earlier jobs that go with it. Blocks.
 pub(crate) fn deleted_with(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
-    let mut jobs: Vec<JobId> = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).collect();
+    let mut jobs: Vec<JobId> =
+        [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).chain(resumed_by(node, id)?).collect();
     let mut parts = Vec::new();
     for found in node.all_groups(GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() }) {
         let (part, record) = found?;

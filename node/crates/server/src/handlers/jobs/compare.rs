@@ -64,7 +64,7 @@ pub(super) async fn comparison(
 ) -> Result<JobComparison, ApiError> {
     name_other_jobs(node, &mut experiments)?;
     let jobs = Vec::from_iter(experiments.iter().flat_map(|it| &it.jobs).map(|(_, job)| job));
-    let variables = super::compared_variables::properties(node, &jobs, has_equal).await?;
+    let variables = crate::compared_variables::properties(node, &jobs, has_equal).await?;
     let mut all = by_step(experiments.iter().map(|it| it.properties(&variables)).collect(), PartialEq::eq);
     let submitted: Vec<SubmittedBy<'_>> = experiments.iter().map(|it| it.jobs.as_slice()).collect();
     let differences = FileDifferences::read(node, index, &submitted, has_equal).await?;
@@ -73,6 +73,9 @@ pub(super) async fn comparison(
     let mut comparison = JobComparison::new(ids, &all, &differences.earlier_results);
     comparison.rows.retain(|row| has_equal || row.differs);
     for row in &mut comparison.rows {
+        let file =
+            row.name.strip_prefix("file ").or_else(|| Some(row.name.strip_prefix("key ")?.rsplit_once(" in ")?.1));
+        row.is_unused = file.is_some_and(|name| differences.unused.contains(name));
         let Some(name) = row.name.strip_prefix("file ") else { continue };
         row.has_keys |= with_keys.contains(name);
         row.is_input = differences.inputs.contains(name);

@@ -37,6 +37,8 @@ pub(super) struct FileDifferences {
     pub(super) earlier_results: BTreeSet<String>,
     /// Those of them that all experiments got, and where none of them writes, such as prepared data.
     pub(super) inputs: BTreeSet<String>,
+    /// The names of those that no job has read.
+    pub(super) unused: BTreeSet<String>,
     /// Whether the files of each experiment are known.
     is_complete: bool,
 }
@@ -120,6 +122,13 @@ impl FileDifferences {
         let is_in_all = |name: &&String| differences.files.iter().all(|files| files.contains_key(*name));
         differences.inputs = of_any_job.difference(&own).filter(is_in_all).cloned().collect();
         differences.earlier_results = &of_any_job | &own;
+        let used = used_paths(node, experiments).await?;
+        let unused = differences
+            .files
+            .iter()
+            .flatten()
+            .filter(|(_, it)| used.as_ref().is_some_and(|all| !all.contains(&it.path)));
+        differences.unused = unused.map(|(name, _)| name.clone()).collect();
         Ok(differences)
     }
 
@@ -227,6 +236,17 @@ impl FileDifferences {
     }
 }
 
+/// The paths that any of these jobs has read. `None` if one has no record of them.
+async fn used_paths(node: &NodeHandle, experiments: &[SubmittedBy<'_>]) -> Result<Option<BTreeSet<String>>, ApiError> {
+    let mut paths = BTreeSet::new();
+    for job in all_jobs(experiments) {
+        let Ok(id) = job.line.id.parse() else { return Ok(None) };
+        let Some(used) = crate::lookup::files::used_by(node, id).await? else { return Ok(None) };
+        paths.extend(used);
+    }
+    Ok(Some(paths))
+}
+
 /// Adds the keys whose values differ, unless a parameter says the same. Returns whether they are all that has changed.
 fn add_keys(file: &str, versions: &[FileSettings], all: &mut [JobProperties]) -> bool {
     let mut keys: BTreeSet<&String> = versions.iter().flat_map(FileSettings::keys).collect();
@@ -238,9 +258,11 @@ fn add_keys(file: &str, versions: &[FileSettings], all: &mut [JobProperties]) ->
     if !(1..=CHANGED_KEYS_MAX).contains(&keys.len()) {
         return false;
     }
+    let path = file.rsplit_once(" (").map_or(file, |(path, _step)| path);
     for key in keys {
-        let param = format!("params.{key}");
-        if versions.iter().zip(all.iter()).all(|(version, values)| version.get(key) == values.get(&param)) {
+        let says_it =
+            |param: &String| versions.iter().zip(all.iter()).all(|(version, it)| version.get(key) == it.get(param));
+        if [format!("params.{key}"), format!("params.{path}:{key}")].iter().any(says_it) {
             continue;
         }
         for (version, values) in versions.iter().zip(all.iter_mut()) {

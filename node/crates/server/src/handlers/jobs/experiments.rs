@@ -73,14 +73,16 @@ pub(super) async fn info(node: &NodeHandle, id: JobId) -> Result<Option<Experime
     }
 }
 
-/// Turns a page of jobs into experiments that have one of these `states`. An empty set means any.
+/// Turns a page of jobs into experiments that have one of these `states`. An empty set means any. If the list
+/// `has_all_origins`, a reused job is left out beside its origin.
 pub(super) async fn join(
     node: &NodeHandle,
     names: Names,
     jobs: Vec<JobLine>,
     states: &BTreeSet<JobStatus>,
+    has_all_origins: bool,
 ) -> Result<Vec<JobLine>, ApiError> {
-    let mut lines = with_reader(node, names, move |reader| reader.join(jobs)).await?;
+    let mut lines = with_reader(node, names, move |reader| reader.join(jobs, has_all_origins)).await?;
     lines.retain(|line| line.experiment.is_none() || states.is_empty() || states.contains(&line.state));
     Ok(lines)
 }
@@ -111,7 +113,7 @@ async fn change(node: NodeHandle, writers: WriterIndex, Path(id): Path<String>) 
     let metric = metrics.first().map(|name| (*name).to_owned());
     let mut change = ExperimentChange {
         current: result(&current, metric.as_deref()),
-        direction: metric.as_deref().map_or(0, relevance::direction),
+        direction: metric.as_deref().map_or(0, |name| current.whole.line.goal(name)),
         metric: metric.clone().unwrap_or_default(),
         ..ExperimentChange::default()
     };

@@ -3,7 +3,6 @@
 pub(crate) mod change;
 mod compare;
 mod compared_files;
-mod compared_variables;
 mod corrections;
 pub(crate) mod current;
 pub(crate) mod curves;
@@ -20,6 +19,7 @@ pub(crate) mod origin;
 pub(crate) mod points;
 pub(crate) mod record;
 mod resources;
+mod results;
 pub(crate) mod runs;
 pub(crate) mod sessions;
 pub(crate) mod sorted;
@@ -119,7 +119,7 @@ impl Seen {
 
 /// The routes that trace and compare the results of jobs.
 pub(crate) fn result_routes() -> impl Iterator<Item = crate::routes::Route> {
-    origin::routes().into_iter().chain([compare::route()]).chain(experiments::routes())
+    origin::routes().into_iter().chain([compare::route(), results::route()]).chain(experiments::routes())
 }
 
 pub(crate) async fn list(
@@ -153,6 +153,9 @@ pub(crate) async fn list(
         }
     }
     let joins = query.experiments.then(|| states(&query.state)).transpose()?;
+    // The origin of a reused job may lie outside of any selection.
+    let is_whole =
+        [&query.filter, &query.user, &query.name, &query.node].iter().all(|it| it.is_empty()) && query.within_s == 0;
     let wanted = Wanted { matching, ..wanted(query, node, parts)? };
     let handle = api.node.clone();
     let seeing = ListContext { preparing: describe::preparing(&view), view, names };
@@ -166,7 +169,7 @@ pub(crate) async fn list(
     }
     let mut page = if is_current { with_latest_metrics(&api.node, page).await } else { page };
     if let Some(states) = joins {
-        page.jobs = experiments::join(&api.node, known.1, page.jobs, &states).await?;
+        page.jobs = experiments::join(&api.node, known.1, page.jobs, &states, is_whole).await?;
     }
     Ok(Json(page))
 }

@@ -149,7 +149,7 @@ impl SourceSearch<'_> {
         Ok(Some(described))
     }
 
-    /// The earlier jobs whose results were submitted with a job. Nobody knows which of these it has read, so those come
+    /// The earlier jobs whose results were submitted with a job, and that it may have read. Those come
     /// first that its command names, then those of another program, and then the newest.
     async fn submitted_sources(
         &mut self,
@@ -170,6 +170,9 @@ impl SourceSearch<'_> {
                 return Ok(Vec::new());
             }
         };
+        if let Some(used) = crate::lookup::files::used_by(node, id).await? {
+            files.retain(|file| used.contains(&file.path));
+        }
         // The largest file of a job stands for all its files.
         files.sort_by_key(|it| Reverse(if let FileKind::File { size, .. } = it.kind { size } else { 0 }));
         let keys: Vec<_> = files.into_iter().filter_map(|it| Some((proto::results::content(&it)?, it.path))).collect();

@@ -74,6 +74,8 @@ mod tests {
             "/models/{reference}/copies",
             "/models/{reference}/uses",
             "/origins",
+            "/results",
+            "/retractions/preview",
             "/jobs/{id}/merges",
         ];
         assert_eq!(paths, expected);

@@ -17,7 +17,7 @@ use crate::error::ApiError;
 
 /// The properties of the variables that the jobs have got from their shells, by the ids of the jobs. It is empty unless
 /// all have a shell. Otherwise, every variable would seem to differ.
-pub(super) async fn properties(
+pub(crate) async fn properties(
     node: &NodeHandle,
     jobs: &[&JobDetails],
     has_equal: bool,
@@ -30,9 +30,18 @@ pub(super) async fn properties(
         };
         references.push(reference);
     }
+    Ok(jobs.iter().map(|job| job.line.id.clone()).zip(of_shells(node, &references, has_equal).await?).collect())
+}
+
+/// The properties of each shell. Empty if they cannot be compared, or need not be.
+pub(crate) async fn of_shells(
+    node: &NodeHandle,
+    references: &[ShellRef],
+    has_equal: bool,
+) -> Result<Vec<JobProperties>, ApiError> {
     let mut shells = BTreeMap::new();
     if has_equal || references.iter().any(|it| it.id != references[0].id) {
-        for reference in &references {
+        for reference in references {
             if shells.contains_key(&reference.id) {
                 continue;
             }
@@ -40,13 +49,13 @@ pub(super) async fn properties(
                 rights::tell_caller(
                     "private variables are not compared, because no connected node has them".to_owned(),
                 );
-                return Ok(BTreeMap::new());
+                return Ok(Vec::new());
             };
             shells.insert(reference.id.clone(), shell);
         }
     }
     let loaded = references.iter().filter_map(|reference| Some((reference, shells.get(&reference.id)?)));
-    Ok(jobs.iter().map(|job| job.line.id.clone()).zip(rows(&Vec::from_iter(loaded))).collect())
+    Ok(rows(&Vec::from_iter(loaded)))
 }
 
 /// A hidden value is called `private 1`, `private 2` and so on. Equal values of a variable have equal numbers. That

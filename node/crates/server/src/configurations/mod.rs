@@ -1,0 +1,124 @@
+//! Sorts experiments into configurations. `settings.rs` reads what each has got, `surroundings.rs` adds variables,
+//! packages and used files, and `proto::experiment::configuration` decides.
+
+mod settings;
+mod surroundings;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::job::JobStatus;
+use daemon::{NodeError, NodeHandle};
+use proto::JobId;
+use proto::experiment::configuration::{RunSample, configurations, differing, remove_repetition};
+
+use crate::auth::blocking::blocking;
+use crate::describe::Names;
+use crate::error::ApiError;
+use crate::experiments::{Experiment, ExperimentReader};
+use settings::JobSources;
+
+pub(crate) struct Configurations {
+    /// The names of the settings that differ.
+    pub(crate) settings: Vec<String>,
+    /// In the order of their first runs.
+    pub(crate) groups: Vec<ConfigurationRuns>,
+    pub(crate) over: Vec<String>,
+    /// The number of experiments that are in no group, by the reason.
+    pub(crate) left_out: BTreeMap<String, u64>,
+}
+
+pub(crate) struct ConfigurationRuns {
+    pub(crate) values: Vec<Option<String>>,
+    pub(crate) runs: Vec<Experiment>,
+}
+
+#[derive(Default)]
+struct CountedRuns {
+    experiments: Vec<Experiment>,
+    samples: Vec<RunSample>,
+    sources: Vec<Vec<JobSources>>,
+    left_out: BTreeMap<String, u64>,
+}
+
+/// Groups the completed ones of these experiments, which come newest first. Those without any of the `metrics` are no
+/// results. An empty list means any.
+pub(crate) async fn of(
+    node: &NodeHandle,
+    ids: Vec<JobId>,
+    metrics: Vec<String>,
+    over: &[String],
+) -> Result<Configurations, ApiError> {
+    let handle = node.clone();
+    let CountedRuns { experiments, mut samples, sources, mut left_out } =
+        blocking(move || counted(&handle, &ids, &metrics)).await?;
+    surroundings::add_variables(node, &mut samples, &sources, over).await?;
+    surroundings::add_packages(node, &mut samples, &sources, over)?;
+    let mut averaged = remove_repetition(&mut samples, over);
+    averaged.extend(surroundings::add_files(node, &mut samples, &sources, over).await?);
+    let groups = configurations(&mut samples, over);
+    let repeated = samples.len() - groups.iter().map(Vec::len).sum::<usize>();
+    left_out.extend((repeated > 0).then(|| ("with the seed of a newer run".to_owned(), repeated as u64)));
+    let tables = Vec::from_iter(groups.iter().map(|group| &samples[group[0]].settings));
+    let mut settings = Vec::from_iter(differing(&tables, false).into_iter().cloned());
+    // A path with the seed, such as `out/large-*`, usually repeats the other settings.
+    let plain_words =
+        |group: &Vec<usize>| Vec::from_iter(samples[group[0]].words.iter().filter(|it| !it.contains('*')));
+    let others = tables.iter().map(|table| Vec::from_iter(table.iter().filter(|(name, _)| *name != "command")));
+    if BTreeSet::from_iter(groups.iter().map(plain_words)).len() == 1
+        && BTreeSet::from_iter(others).len() == groups.len()
+    {
+        settings.retain(|name| name != "command");
+    }
+    settings.sort_by_key(|name| !name.starts_with("param:"));
+    let mut experiments = Vec::from_iter(experiments.into_iter().map(Some));
+    let group = |group: &Vec<usize>| ConfigurationRuns {
+        values: settings.iter().map(|name| samples[group[0]].settings.get(name).cloned()).collect(),
+        runs: group.iter().filter_map(|&at| experiments[at].take()).collect(),
+    };
+    let groups = groups.iter().map(group).collect();
+    Ok(Configurations { settings, groups, over: averaged, left_out })
+}
+
+/// The oldest first. Blocks.
+fn counted(node: &NodeHandle, ids: &[JobId], metrics: &[String]) -> Result<CountedRuns, NodeError> {
+    let (names, mut counted, mut computed) = (Names::default(), CountedRuns::default(), BTreeSet::new());
+    let reader = ExperimentReader::new(node, &names);
+    for &id in ids.iter().rev() {
+        let Some(experiment) = reader.read(id)? else { continue };
+        let logged = &experiment.line.tracking.metrics;
+        if logged.is_empty() || !(metrics.is_empty() || metrics.iter().any(|name| logged.contains_key(name))) {
+            continue;
+        }
+        let reason = if !experiment.line.retracted.is_empty() {
+            "retracted"
+        } else if experiment.line.state != JobStatus::Completed {
+            "not completed"
+        } else {
+            let (sample, sources) = settings::read(node, &experiment)?;
+            if computed.insert(Vec::from_iter(sources.iter().map(|source| source.computed_by))) {
+                counted.experiments.push(experiment);
+                counted.samples.push(sample);
+                counted.sources.push(sources);
+                continue;
+            }
+            "reused"
+        };
+        *counted.left_out.entry(reason.to_owned()).or_default() += 1;
+    }
+    Ok(counted)
+}
+
+impl Configurations {
+    /// The name of the configuration of each experiment, such as `lr 0.1, model large`.
+    pub(crate) fn labels(&self) -> BTreeMap<JobId, String> {
+        let mut labels = BTreeMap::new();
+        for ConfigurationRuns { values, runs } in &self.groups {
+            let part = |(name, value): (&String, &Option<String>)| {
+                format!("{} {}", name.strip_prefix("param:").unwrap_or(name), value.as_deref().unwrap_or("not set"))
+            };
+            let label = Vec::from_iter(self.settings.iter().zip(values).map(part)).join(", ");
+            labels.extend(runs.iter().map(|run| (run.id, if label.is_empty() { "all" } else { &label }.to_owned())));
+        }
+        labels
+    }
+}
