@@ -38,7 +38,7 @@ fn allow(lab: &Lab, count: u64) {
 
 fn start(lab: &Lab, node: usize, trials: u64) -> String {
     let file = format!(
-        "method: sobol\nmetric: {{name: loss, goal: minimize}}\nmax_trials: {trials}\nmax_concurrent: 8\ncommand: sh trial.sh ${{x}}\n\
+        "method: sobol\nmetric: {{name: loss, goal: minimize}}\nmax_trials: {trials}\nmax_concurrent: 8\ncommand: sh trial.sh ${{x}} ${{layers}}\n\
          env: {{ALLOWED: '{}'}}\nparameters: {{x: {{min: 0.0, max: 1.0}}, layers: [1, 2, 4]}}",
         lab.path("allowed").display()
     );

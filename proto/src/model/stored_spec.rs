@@ -68,6 +68,12 @@ impl GroupSpec {
         given.chain(present(typed)).chain(self.origin.variables()).collect()
     }
 
+    /// Whether this ordinary job was made from a trial of a sweep.
+    #[must_use]
+    pub fn repeats_trial(&self) -> bool {
+        self.env.contains_key(TRIAL)
+    }
+
     /// The variables that users see in the details of the job.
     #[must_use]
     pub fn shown_variables(&self) -> BTreeMap<String, String> {

@@ -42,6 +42,18 @@ pub fn fill(command: &[String], space: &Space, params: &Params, is_exact: bool) 
     filled
 }
 
+/// The first parameter whose value makes no difference to the filled `command`.
+#[must_use]
+pub fn first_unfilled(command: &[String], space: &Space, params: &Params) -> Option<String> {
+    let filled = fill(command, space, params, true);
+    let changes_nothing = |name: &&String| {
+        let mut changed = params.clone();
+        changed.insert((*name).clone(), format!("not {}", params[*name]).into());
+        fill(command, space, &changed, true) == filled
+    };
+    params.keys().find(changes_nothing).cloned()
+}
+
 struct Filler<'a> {
     space: &'a Space,
     params: &'a Params,

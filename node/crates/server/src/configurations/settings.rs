@@ -64,9 +64,7 @@ pub(super) fn read(node: &NodeHandle, experiment: &Experiment) -> Result<(RunSam
         if let Some(resume) = spec.options.resume.as_ref().filter(|resume| !own.contains(&resume.job.group)) {
             add_value(&mut sample.settings, "resumes".to_owned(), &resume.job.to_string());
         }
-        if let (Member::Index(index), false) =
-            (id.member, proto::sweep::is_sweep(&spec) || spec.env.contains_key("FNODE_TRIAL"))
-        {
+        if let (Member::Index(index), false) = (id.member, proto::sweep::is_sweep(&spec) || spec.repeats_trial()) {
             sample.member = Some(index);
         }
         sources.push(sources_of(node, id, spec)?);

@@ -8,7 +8,7 @@ use std::path::Path;
 use proto::ending::StopCause;
 use proto::history::record::AttemptRecord;
 use proto::sweep::trial::{FROM_ZERO_HINT, FROM_ZERO_TAG, is_trial};
-use proto::sweep::{TrialPlan, spelling};
+use proto::sweep::{Definition, TrialPlan, command, spelling};
 use proto::{AttemptId, GroupSpec, JobRole};
 use rules::effects::core_io::Run;
 use serde_json::{Value, json};
@@ -61,15 +61,10 @@ pub(crate) fn unused_parameter(run: &LocalAttempt) -> Option<String> {
     if !notes_reads || path.symlink_metadata().ok()?.accessed().ok()? != std::time::UNIX_EPOCH {
         return None;
     }
-    let is_passed = |value: &Value| {
-        let text = spelling::python(value);
-        // Lists, flags, missing values and texts that need quotes have several spellings, or none.
-        !(value.is_number() || value.is_string())
-            || text.contains(['\'', '"', '\\', '\n', '$', '`'])
-            || run.spec.command.iter().any(|word| word.contains(&text) || word.contains(&value.to_string()))
-    };
-    let params: serde_json::Map<String, Value> = serde_json::from_str(&run.spec.params_json).ok()?;
-    params.into_iter().find(|(_, value)| !is_passed(value)).map(|(name, _)| name)
+    let sweep = run.context.group(run.attempt.job.group).ok()??.submitted?.spec;
+    let definition = Definition::of(&sweep)?;
+    let params = definition.params(trial.number, TrialPlan::of(&run.spec).as_ref());
+    command::first_unfilled(&sweep.command, &definition.space, &params)
 }
 
 /// The first line of the track file. `None` unless `run` is a trial.
