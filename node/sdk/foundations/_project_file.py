@@ -21,7 +21,7 @@ FILE_NAME = "fnode.toml"
 # Maximum length of the name of a project, in bytes.
 _PROJECT_MAX = 256
 _EXAMPLES = 'write cache = true, cache = false or project = "NAME", and lists as withhold = ["NAME"]'
-_LISTS = ("variables", "withhold", "shared", "provided", "maximize", "minimize")
+_LISTS = ("options", "variables", "withhold", "shared", "provided", "maximize", "minimize")
 _KINDS = {"project": str, "cache": bool, **dict.fromkeys(_LISTS, list)}
 _KIND_NAMES = {str: "a text in quotes", bool: "true or false", list: "a list of texts"}
 

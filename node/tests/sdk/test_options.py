@@ -78,7 +78,8 @@ class Options(unittest.TestCase):
         lab.run("a", "pause")
         earlier = ada.json("submit", "--no-bundle", "--", "true")["id"]
         cls.sets = [text.replace("EARLIER", earlier).replace("ENDED", ended).split() for text in SETS]
-        for name in sorted(KINDS.keys() - keywords(sum(cls.sets, []))):
+        # `--each-checkpoint` has only one way, and training/test_evaluations.py tests it.
+        for name in sorted(KINDS.keys() - keywords(sum(cls.sets, [])) - {"each_checkpoint"}):
             cls.sets.append(["--" + name.replace("_", "-") + {"flag": "", "duration": "=7m"}.get(KINDS[name], "=2")])
         cls.numbers, cls.oracles = itertools.count(), {}
 
@@ -154,6 +155,20 @@ class Options(unittest.TestCase):
             copy = self.show(self.json(*shlex.split(self.show(job)["submit_command"])[1:])["id"])
             self.check(copy["id"], words)
             self.assertEqual(copy["command"], COMMAND)
+
+    def test_the_usual_options_of_a_project(self):
+        self.ada.write("p/fnode.toml", 'options = ["--gpus=2", "--gpu-model=a100", "--timeout=2h"]')
+        self.addCleanup((self.ada.home / "p/fnode.toml").unlink)
+        usual = ["--gpus=2", "--gpu-model=a100", "--timeout=2h"]
+        self.assertEqual(self.show(self.submit([]))["timeout_s"], 7200)
+        of_python = self.python("foundations.submit(command=command).job_name()", [])
+        for job in self.sweep([]), self.pipeline([])["steps"][0]["job"]["id"], of_python:
+            self.assertLessEqual(set(usual), set(self.show(job)["options"]))
+        given = self.show(self.submit(["--gpus=0", "--timeout=1h"]))
+        self.assertEqual((given["gpus"], given.get("gpu_model"), given["timeout_s"]), (0, None, 3600))
+        for word, cause in ("--gpus 1", "write for example --gpus=1"), ("--name=x", "give it with the command"):
+            self.ada.write("p/fnode.toml", f'options = ["{word}"]')
+            self.assertIn(cause, self.ada.refused("submit", "--", "true", cwd=self.ada.home / "p"))
 
     def test_rerun(self):
         def rerun(job, *words):

@@ -144,6 +144,18 @@ class Paper(NodesCase):
         again = self.answer("submit", "--wait", "--cache", "--", "sh", "try.sh", "5")
         self.assertIn("was retracted: by luck", self.job(again["id"])["cache"])
 
+    def test_a_sweep_over_seeds_ranks_means(self):
+        scores = {(1, 1): 9, (1, 2): 0, (1, 3): 0, (2, 1): 3, (2, 2): 5, (2, 3): 4}
+        self.write("try.py", f"import sys\nprint({{'acc': {scores}[int(sys.argv[1]), int(sys.argv[2])]}})")
+        self.write("try.sh", """python3 try.py $1 $2 | tr "'" '"' > metrics.json""")
+        search = {"method": "grid", "metric": "max:acc", "parameters": {"depth": [1, 2], "seed": [1, 2, 3]}}
+        self.write("s.json", json.dumps({**search, "command": "sh try.sh ${depth} ${seed}"}))
+        self.ok("sweep", "start", "s.json", "--name", "search", "--wait")
+        best = self.answer("sweep", "show", "search")["best"]
+        self.assertEqual((best["params"], best["value"], best["mean"]), ({"depth": 2, "seed": 1}, 3, 4))
+        self.assertEqual(self.job("search/best")["id"], best["job"])
+        self.assertIn("acc 4 (mean of 3 seeds)", self.ok("sweep", "show", "search"))
+
     def test_a_sweep_whose_parameter_does_not_reach_its_trials_has_no_best_one(self):
         self.write("try.sh", """[ -z "$1" ] || cat "$FNODE_PARAMS_FILE"; echo '{"acc": 1}' > metrics.json""")
         self.write("s.json", json.dumps({"method": "grid", "metric": "max:acc", "parameters": {"rate": [0.25]}}))

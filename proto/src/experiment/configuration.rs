@@ -32,9 +32,14 @@ pub fn is_joined(over: &[String], name: &str) -> bool {
     over.iter().any(|glob| matches_glob(glob, name) || matches_glob(glob, bare))
 }
 
-fn is_seed(name: &str, value: &str) -> bool {
+#[must_use]
+pub fn is_seed_name(name: &str) -> bool {
     let name = name.to_lowercase();
-    value.parse::<i128>().is_ok() && ["seed", "random_state", "seed_everything"].iter().any(|end| name.ends_with(end))
+    ["seed", "random_state", "seed_everything"].iter().any(|end| name.ends_with(end))
+}
+
+pub(crate) fn is_seed(name: &str, value: &str) -> bool {
+    value.parse::<i128>().is_ok() && is_seed_name(name)
 }
 
 fn is_place(name: &str) -> bool {

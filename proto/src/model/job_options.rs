@@ -115,6 +115,10 @@ options! {
     shell: Vec<ShellRef>,
     /// The content id of the file `.fnode.input` in its bundle, if its command reads that.
     standard_input: String,
+    /// The training whose newest checkpoint it evaluates. See [`crate::experiment::evaluation`].
+    each_checkpoint: JobId,
+    /// The evaluation that its user has submitted, if a node has made this one from it.
+    evaluation_series: GroupId,
 }
 
 /// The variable of a secret, and its user if the name has the form `VARIABLE@USER`.
@@ -135,7 +139,7 @@ impl JobOptions {
     /// Whether the job reads or continues earlier jobs.
     #[must_use]
     pub fn names_earlier_jobs(&self) -> bool {
-        self.job_inputs.is_some() || self.step.is_some() || self.continues.is_some()
+        self.job_inputs.is_some() || self.step.is_some() || self.continues.is_some() || self.each_checkpoint.is_some()
     }
 
     /// Time between SIGTERM and SIGKILL.

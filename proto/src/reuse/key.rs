@@ -154,6 +154,8 @@ pub fn obstacle(spec: &GroupSpec) -> Option<&'static str> {
         Some("FNODE_CACHE is set")
     } else if spec.options.resume.is_some() || spec.options.continues.is_some() {
         Some("it continues from the checkpoint of another job")
+    } else if spec.options.each_checkpoint.is_some() {
+        Some("it evaluates the checkpoint that is the newest at its start")
     } else if Definition::of(spec).is_some_and(|sweep| sweep.scheduler.is_some()) {
         Some("the scheduler of its sweep makes a trial depend on the others")
     } else {

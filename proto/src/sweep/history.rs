@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::seeds;
 use super::trial::TrialResult;
 use crate::history::record::JobRecord;
 use crate::history::sweep_record::{SweepRecord, TrialRecord};
@@ -89,7 +90,7 @@ impl SweepHistory {
 }
 
 /// The best trial of a sweep at the end of the round `group`, and its parameters as JSON. An archived or deleted trial is
-/// never the best.
+/// never the best. Of the seeds with the best mean, it is the first.
 ///
 /// # Errors
 /// Those of `source`.
@@ -102,11 +103,19 @@ pub fn best_trial<S: TrialSource>(
     for round in definition.earlier_rounds().chain([group]) {
         trials.extend(read_round(source, round, definition)?.into_iter().map(|(number, it)| (number, (round, it))));
     }
-    let ranked = trials.into_iter().filter_map(|(number, (group, PastTrial { record, result, is_hidden }))| {
+    let result = |(number, (group, PastTrial { record, result, is_hidden }))| {
         let result = result.filter(|result| result.state != JobState::Failed && !is_hidden)?;
         let value = result.objective.map(|it| it.0).or_else(|| Some(record.last_report()?.1.value.get()))?;
         let params = result.params.unwrap_or_else(|| definition.params(number, record.plan.as_ref()));
-        Some((definition.rank(result.state, &record, value)?, JobId { group, member: Member::Index(number) }, params))
+        Some((number, group, (result.state, record), params, value))
+    };
+    let results = Vec::from_iter(trials.into_iter().filter_map(result));
+    let completed =
+        results.iter().filter(|(_, _, (state, record), ..)| *state == JobState::Completed && !record.is_held_back());
+    let means = seeds::means(completed.map(|(number, _, _, params, value)| (*number, params.clone(), *value)));
+    let ranked = results.into_iter().filter_map(|(number, group, (state, record), params, value)| {
+        let rank = definition.rank(state, &record, means.get(&number).map_or(value, |mean| mean.value))?;
+        Some((rank, JobId { group, member: Member::Index(number) }, params))
     });
     Ok(ranked
         .min_by_key(|it| it.0)

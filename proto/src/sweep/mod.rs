@@ -8,6 +8,7 @@
 //! | What does a trial run, and what is its result? | `trial.rs`, `command.rs` |
 //! | Which trial starts, pauses or stops? | `proto/rules/src/sweep/` |
 //! | What is in the log? | `history/sweep_record.rs` |
+//! | How do seeds count? | `seeds.rs` |
 //! | How has it ended? | `outcome.rs` |
 //! | Which parameters matter? | `importance.rs` |
 
@@ -22,6 +23,7 @@ mod sample;
 mod scale;
 #[cfg(test)]
 mod search_tests;
+pub mod seeds;
 mod sobol;
 pub mod tpe;
 pub mod trial;

@@ -226,7 +226,13 @@ pub struct TrialInfo {
     pub params: BTreeMap<String, Value>,
     /// The value of the objective that its `summary` names. Absent if there is none, or if it is not finite.
     pub value: Option<f64>,
-    /// The step of that value.
+    /// The mean value of the completed trials that differ from this one only in their seeds. Trials are ranked by it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mean: Option<f64>,
+    /// The number of trials in that mean.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seeds: Option<u32>,
+    /// The step of its own value.
     pub step: Option<i64>,
     /// The value at each milestone of the scheduler.
     pub reports: Vec<ReportInfo>,

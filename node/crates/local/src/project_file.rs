@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use api::options::{Options, entrances};
 use serde::Deserialize;
 
 pub const NAME: &str = "fnode.toml";
@@ -13,6 +14,8 @@ const EXAMPLES: &str = "write cache = true, cache = false or project = \"NAME\",
 pub struct ProjectFile {
     pub project: Option<String>,
     pub cache: bool,
+    /// The usual options of its jobs, such as `--gpus=1`.
+    pub options: Vec<String>,
     /// Names and patterns of the variables whose values the readers of a job may see.
     pub variables: Vec<String>,
     /// Names and patterns of the variables that no job gets.
@@ -48,6 +51,9 @@ pub fn read(dir: &Path) -> Result<ProjectFile, String> {
     let file: ProjectFile =
         text.and_then(|text| toml::from_str(&text).map_err(|error| explain_toml(&text, &error))).map_err(refuse)?;
     file.project.as_deref().map(api::submit::check_project).transpose().map_err(|error| refuse(error.message))?;
+    Options::parse(&entrances::PROJECT, &file.options).map_err(|error| {
+        format!("{}: in options, {}", path.display(), [error.message, error.hint].join("; ").trim_end_matches("; "))
+    })?;
     if let Some(pattern) = file.shared.iter().find(|pattern| matches_nothing(pattern, path.parent().unwrap_or(&dir))) {
         let remedy = "list each path by itself, as it is named from this folder, with / between its parts";
         return Err(format!("{}: {pattern:?} in shared would match nothing; {remedy}", path.display()));

@@ -59,7 +59,8 @@ struct ReadJob {
     id: JobId,
     line: JobLine,
     spec: Arc<GroupSpec>,
-    is_only_submitter: bool,
+    /// Whether it has only submitted jobs, or has evaluated a checkpoint of another one.
+    is_no_experiment: bool,
 }
 
 /// Whether a script has submitted jobs and has no metric of its own. It is no result.
@@ -141,7 +142,9 @@ impl<'a> ExperimentReader<'a> {
         let line = describe::job_line(id, &group, record.as_ref(), 0, self.names);
         let line = line.filter(|_| describe::is_listed(&group, record.as_ref(), true));
         let is_only_submitter = record.as_ref().and_then(describe::summary).is_some_and(is_only_submitter);
-        Ok(line.zip(group.submitted).map(|(line, it)| ReadJob { id, line, spec: it.spec, is_only_submitter }))
+        let Some((line, spec)) = line.zip(group.submitted.map(|it| it.spec)) else { return Ok(None) };
+        let is_no_experiment = is_only_submitter || spec.options.each_checkpoint.is_some();
+        Ok(Some(ReadJob { id, line, spec, is_no_experiment }))
     }
 
     /// A checkpoint has the values so far. So those of an earlier job only count until the later one has its own.
@@ -240,7 +243,7 @@ impl<'a> ExperimentReader<'a> {
                 continue;
             }
             let Some(id) = self.result_of(group, &spec)? else { continue };
-            if self.job(id)?.is_none_or(|job| job.is_only_submitter) {
+            if self.job(id)?.is_none_or(|job| job.is_no_experiment) {
                 continue;
             }
             let Some(found) = self.containing(resumptions.last(self.node, id)?)? else { continue };
@@ -263,7 +266,7 @@ impl<'a> ExperimentReader<'a> {
         for line in lines {
             let Some(id) = line.id.parse::<JobId>().ok().filter(|id| !covered.contains(id)) else { continue };
             let Some(job) = self.job(id)? else { continue };
-            if job.is_only_submitter || resumptions.last(self.node, id)? != id {
+            if job.is_no_experiment || resumptions.last(self.node, id)? != id {
                 continue;
             }
             let whole = joined_id(id, &job.spec).map(|_| self.containing(id)).transpose()?.flatten();

@@ -21,6 +21,7 @@ pub mod describe;
 pub mod documents;
 mod done;
 pub mod error;
+mod evaluations;
 mod experiments;
 pub mod explain;
 pub mod features;

@@ -19,6 +19,7 @@ from omegaconf.basecontainer import BaseContainer
 from .. import _client
 from .._errors import DaemonError
 from .._functions import script
+from .._process import end
 from . import outcome, submitter, worker
 from .pool import JobFuture, Pool
 
@@ -53,6 +54,9 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
     try:
         run = _Run(context, function)
         futures = pool.add(pool.submitter.pack(run, [[((own,), {})] for own in configs]), is_batch=False)
+        if end.has_own_job():
+            # The logs that are fetched below would otherwise be the metrics of the launcher.
+            end.end_job()
         for future in cast(Iterator[JobFuture], as_completed(futures)):
             log.info(f"\t#{first + futures.index(future)} has ended; see: fnode logs {future.job_id}")
             if is_own and future.job_id:

@@ -56,6 +56,7 @@ KINDS = {
     "priority": "single",
     "preemptible": "flag",
     "after": "repeated",
+    "each_checkpoint": "single",
     "cache": "flag",
     "cache_ttl": "duration",
     "no_trace": "flag",

@@ -304,7 +304,8 @@ class _ProgressLine:
         parts = ["{} of {} trials".format(sum(counts[state] for state in _ENDED_TRIALS), counts["total"])]
         parts += ["{} {}".format(counts[it], it) for it in ("running", "paused", "pruned", "failed") if counts[it]]
         if details.get("best"):
-            parts.append("best {} {:.6g}".format(details["objective"]["metric"], details["best"]["value"]))
+            value = details["best"].get("mean", details["best"]["value"])
+            parts.append("best {} {:.6g}".format(details["objective"]["metric"], value))
         if details["state"] == "paused":
             parts.append("the sweep is paused")
         elif details.get("remaining_ms"):

@@ -53,19 +53,37 @@ const NO_END: Refused = (
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
 const NO_RESULTS: Refused = (
-    "checkpoint no-outputs no-capture archive warm cache cache-ttl no-trace files metrics writes chdir git resume-args",
+    "checkpoint no-outputs no-capture archive warm cache cache-ttl no-trace files metrics writes chdir git resume-args \
+     each-checkpoint",
     "it is for jobs that compute a result; leave it out",
 );
 const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
 const NAMED: Refused = ("name", "the name is the first argument; leave out the option");
 
+const EVALUATION: Refused = ("each-checkpoint", "it starts a series of jobs; use fnode submit");
+
 pub const SUBMIT: Entrance = Entrance { refuses: &[], of: None, is_change: false, own: "", replaces: "" };
-pub const RUN: Entrance =
-    Entrance { refuses: &[("array", "each job of an array has its own output and files; use fnode submit")], ..SUBMIT };
+pub const RUN: Entrance = Entrance {
+    refuses: &[EVALUATION, ("array", "each job of an array has its own output and files; use fnode submit")],
+    ..SUBMIT
+};
+/// The key `options` of `fnode.toml`.
+pub const PROJECT: Entrance = Entrance {
+    refuses: &[
+        ("project cache", "the file has a key for it; use that"),
+        (
+            "name array after input each-checkpoint params no-bundle chdir writes nodes processes engine \
+             shared-directory separate-directories hang-timeout",
+            "it does not fit all jobs of a project; give it with the command",
+        ),
+    ],
+    ..SUBMIT
+};
 pub const RERUN: Entrance = Entrance { is_change: true, ..SUBMIT };
 pub const SHELL: Entrance = Entrance {
     refuses: &[
         ONE_NODE,
+        EVALUATION,
         (
             "array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache cache-ttl no-trace",
             "a shell runs once, and cannot continue elsewhere; use fnode submit, and then fnode exec",
@@ -74,19 +92,25 @@ pub const SHELL: Entrance = Entrance {
     ..SUBMIT
 };
 pub const SWEEP: Entrance = Entrance {
-    refuses: &[(
-        "array params",
-        "a sweep cannot have an array or parameters of its own; use max_trials and parameters in its definition",
-    )],
+    refuses: &[
+        EVALUATION,
+        (
+            "array params",
+            "a sweep cannot have an array or parameters of its own; use max_trials and parameters in its definition",
+        ),
+    ],
     ..SUBMIT
 };
 /// `fnode sweep resume` and `extend`.
 pub const SWEEP_ROUND: Entrance = Entrance { refuses: &[SAME_WORK], of: Some(&SWEEP), ..RERUN };
-pub const STEP: Entrance =
-    Entrance { refuses: &[("project", "all steps are in one project; write it at the top of the file")], ..SUBMIT };
+pub const STEP: Entrance = Entrance {
+    refuses: &[EVALUATION, ("project", "all steps are in one project; write it at the top of the file")],
+    ..SUBMIT
+};
 pub const PIPELINE_RETRY: Entrance = Entrance {
     refuses: &[
         SAME_WORK,
+        EVALUATION,
         (
             "array no-outputs active-env files writes git",
             "it changes the files of the steps; write it into the pipeline, and use --fresh",
@@ -95,7 +119,7 @@ pub const PIPELINE_RETRY: Entrance = Entrance {
     ..RERUN
 };
 pub const SCHEDULE: Entrance = Entrance {
-    refuses: &[("after input", "the job of a schedule cannot wait for other jobs; use a pipeline")],
+    refuses: &[EVALUATION, ("after input", "the job of a schedule cannot wait for other jobs; use a pipeline")],
     ..SUBMIT
 };
 pub const SCHEDULE_EDIT: Entrance = Entrance { of: Some(&SCHEDULE), replaces: "data dataset model secret", ..RERUN };

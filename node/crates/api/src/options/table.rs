@@ -286,6 +286,8 @@ options! {
         /// Start after other work; repeatable. TRIGGER is all_succeeded (default), all_failed, all_done, one_succeeded,
         /// one_failed or one_done
         "after" "JOB[:TRIGGER]" => list!(after, values::after, |it| format!("{}:{}", it.job, word_text(&it.trigger))),
+        /// Run on each checkpoint of this training, at its path. The scores join the curves of the training
+        "each-checkpoint" "TRAINING" => optional!(each_checkpoint, values::job, String::clone),
     }
     "Saving work" {
         /// Reuse the results of a job with the same command, inputs and packages if the files that it has read are

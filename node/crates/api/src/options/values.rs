@@ -270,6 +270,10 @@ pub fn array(text: &str) -> Result<String, String> {
 }
 
 /// Parses a dependency `JOB` or `JOB:TRIGGER`.
+pub(super) fn job(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Err("give the id or the name of a job".to_owned()) } else { Ok(text.to_owned()) }
+}
+
 pub(super) fn after(text: &str) -> Result<DependencyInfo, String> {
     let (job, trigger) = text.split_once(':').unwrap_or((text, "all_succeeded"));
     let known = "all_succeeded, all_failed, all_done, one_succeeded, one_failed or one_done";

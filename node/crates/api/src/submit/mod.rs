@@ -220,6 +220,9 @@ pub struct SubmitRequest {
     /// Arguments that are added to the command in an attempt that continues from a checkpoint.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resume_args: Vec<String>,
+    /// Id or name of a training. The command runs on each of its checkpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub each_checkpoint: Option<String>,
 }
 
 /// What happens to a job whose node is lost.
@@ -402,7 +405,7 @@ impl SubmitRequest {
             retries: spec.retries,
             on_lost: spec.on_lost.into(),
             priority: spec.priority,
-            after: spec.after.iter().map(dependency).collect(),
+            after: spec.after.iter().filter(|it| Some(it.on) != options.each_checkpoint).map(dependency).collect(),
             capture: spec.capture,
             keep_outputs: spec.keep_outputs,
             params: spec.params_json.clone(),
@@ -430,6 +433,7 @@ impl SubmitRequest {
             chdir: options.chdir.clone(),
             writes: options.writes.clone().unwrap_or_default(),
             resume_args: options.resume_args.clone().unwrap_or_default(),
+            each_checkpoint: options.each_checkpoint.map(|training| training.to_string()),
         }
     }
 

@@ -202,6 +202,10 @@ pub fn request(args: &SubmitArgs) -> Result<SubmitRequest, ClientError> {
         command: args.command.clone(),
         ..SubmitRequest::default()
     };
+    if let Some(dir) = args.files() {
+        let usual = local::project_file::read(dir).map_err(ClientError::Wrong)?.options;
+        client::options::of_words(&usual)?.apply(&mut request);
+    }
     client::options::with_params(&args.options)?.apply(&mut request);
     if let Some(dir) = args.sent_directory()? {
         typed_paths::start_below(&mut request, &dir);

@@ -150,7 +150,10 @@ pub(super) fn has_steps(sweep: &SweepLine) -> bool {
 
 /// The objective of a trial, such as `loss 0.25`.
 pub(super) fn result(sweep: &SweepLine, trial: &TrialInfo) -> String {
-    trial.value.map(|value| format!("{} {}", metric(sweep), number(value))).unwrap_or_default()
+    match trial.mean.zip(trial.seeds) {
+        Some((mean, seeds)) => format!("{} {} (mean of {seeds} seeds)", metric(sweep), number(mean)),
+        None => trial.value.map(|value| format!("{} {}", metric(sweep), number(value))).unwrap_or_default(),
+    }
 }
 
 /// The search and the scheduler, such as `tpe with asha`.

@@ -7,14 +7,17 @@ pub(crate) mod estimate;
 pub(crate) mod owner;
 mod times;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use api::job::queue::QueueBooking;
 use proto::cluster::message::Accepting;
+use proto::experiment::evaluation::with_scores;
 use proto::history::event::AttemptFinished;
 use proto::history::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord, Marks, NodeRecord, Tally};
 use proto::model::fields::{JOB_WARNING, SKIP_REASON};
 use proto::model::job::{BundleRef, Ending, GroupSpec};
+use proto::model::track::Summary;
 use proto::people::{BookedFor, Booking};
 use proto::{ContentId, GroupId, JobId, Member, NodeId};
 use rules::cluster::membership::Liveness;
@@ -286,7 +289,7 @@ pub(crate) fn job_line(
     preparing: u64,
     names: &Names,
 ) -> Option<JobLine> {
-    bare_line(id, group, job, preparing, names).map(|line| JobLine { tracking: tracking(job), ..line })
+    bare_line(id, group, job, preparing, names).map(|line| JobLine { tracking: tracking(group, job), ..line })
 }
 
 /// A trial has the parameters of its sweep, and the node writes the commands of replicas and workspaces.
@@ -311,12 +314,21 @@ fn command_params(
 }
 
 /// The parameters, metrics and artifacts that the job logged.
-pub(crate) fn tracking(job: Option<&JobRecord>) -> TrackingInfo {
-    job.and_then(summary).map(TrackingInfo::from).unwrap_or_default()
+pub(crate) fn tracking(group: &GroupRecord, job: Option<&JobRecord>) -> TrackingInfo {
+    scored_summary(group, job).as_deref().map(TrackingInfo::from).unwrap_or_default()
+}
+
+/// What a job has logged, with the scores of its checkpoints.
+pub(crate) fn scored_summary<'a>(group: &GroupRecord, job: Option<&'a JobRecord>) -> Option<Cow<'a, Summary>> {
+    let (own, scores) = (job.and_then(summary), Vec::from_iter(group.marks.scores()));
+    if scores.is_empty() {
+        return own.map(Cow::Borrowed);
+    }
+    Some(Cow::Owned(with_scores(own.unwrap_or(&Summary::default()), &scores)))
 }
 
 /// What the attempt that users see has logged.
-pub fn summary(job: &JobRecord) -> Option<&proto::model::track::Summary> {
+pub fn summary(job: &JobRecord) -> Option<&Summary> {
     Some(&job.counted()?.1.tracked.as_ref()?.summary)
 }
 

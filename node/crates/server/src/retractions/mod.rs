@@ -63,12 +63,16 @@ async fn retract(node: NodeHandle, caller: Caller, ValidJson(request): ValidJson
         rights::require(group.project().unwrap_or_default(), Level::Write)?;
         let mark = |why| Retraction { why, user: user.clone(), has_spoiled_input: job.has_spoiled_input };
         events.push(retraction_event(id, request.why.clone().map(mark).as_ref()));
+        events.extend(crate::evaluations::reopening(&node, [id])?);
     }
     for events in events.chunks(MARKS_AT_ONCE) {
         node.write_all(events.to_vec()).await?;
     }
-    let done =
-        format!("{} jobs are {}", events.len(), if request.why.is_some() { "retracted" } else { "results again" });
+    let done = format!(
+        "{} jobs are {}",
+        request.jobs.len(),
+        if request.why.is_some() { "retracted" } else { "results again" }
+    );
     rights::note_target(&done);
     Ok(Json(Done { action: "retract".to_owned(), done, ..Done::default() }))
 }

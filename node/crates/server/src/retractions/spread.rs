@@ -181,8 +181,11 @@ impl FaultSpread<'_> {
             let mark = job.retraction.as_ref().filter(|it| is_searched && (why.is_empty() || it.why == *why));
             return Ok(mark.map(|it| cause(it.why.clone(), it.has_spoiled_input)));
         }
-        let mut inputs =
-            proto::pipeline::job_inputs(&job.spec).into_iter().map(|(id, _)| id).chain(needs_of(&job.spec));
+        let mut inputs = proto::pipeline::job_inputs(&job.spec)
+            .into_iter()
+            .map(|(id, _)| id)
+            .chain(needs_of(&job.spec))
+            .chain(job.spec.options.each_checkpoint);
         if let Some(input) = inputs.find(|&input| self.has(input)) {
             return Ok(Some(cause(format!("got the results of job {input}"), true)));
         }

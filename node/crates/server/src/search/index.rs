@@ -12,7 +12,6 @@ use daemon::{NodeError, NodeHandle};
 use futures::StreamExt as _;
 use proto::history::newest::ListPlace;
 use proto::history::record::{GroupRecord, JobRecord, Marks};
-use proto::model::track::Summary;
 use proto::{GroupId, JobId, Member};
 use store::GroupFilter;
 use tokio::sync::Mutex;
@@ -173,7 +172,7 @@ impl Table {
         is_wanted: impl Fn(&&SearchRow) -> bool,
     ) -> Vec<&SearchRow> {
         let is_own = |row: &&SearchRow| {
-            !(row.is_joined || row.is_only_submitter) || (is_named(row.id) && !self.joined.has(row.id))
+            !(row.is_joined || row.is_no_experiment) || (is_named(row.id) && !self.joined.has(row.id))
         };
         let mut rows: Vec<&SearchRow> = self.rows.values().rev().map(Box::as_ref).filter(is_own).collect();
         rows.retain(&is_wanted);
@@ -254,9 +253,9 @@ impl Table {
             return;
         }
         let note = marks.find_map(|marks| marks.note.as_ref()).map_or("", |(_, note)| note);
-        let nothing = Summary::default();
-        let summary = job.and_then(describe::summary).unwrap_or(&nothing);
-        let mut row = SearchRow::new(id, &line, note, &submitted.spec.params_json, summary, &mut self.keys);
+        let summary = describe::scored_summary(group, job).unwrap_or_default();
+        let mut row = SearchRow::new(id, &line, note, &submitted.spec.params_json, &summary, &mut self.keys);
+        row.is_no_experiment |= submitted.spec.options.each_checkpoint.is_some();
         if row.state == JobStatus::Running {
             self.running.insert(id);
             row.run.latest = job.cloned().map(Box::new);

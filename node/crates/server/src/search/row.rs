@@ -100,7 +100,7 @@ pub(super) struct SearchRow {
     pub(super) goals: MetricGoals,
     pub(super) configuration: Box<str>,
     /// Whether it is a script that has only submitted jobs.
-    pub(super) is_only_submitter: bool,
+    pub(super) is_no_experiment: bool,
     /// For the row of an array, the number of its waiting jobs.
     pub(super) waiting: Option<u64>,
     pub(super) project: Box<str>,
@@ -243,7 +243,7 @@ impl SearchRow {
             retracted: shortened(&line.retracted),
             goals: line.goals.clone(),
             configuration: Box::default(),
-            is_only_submitter: is_only_submitter(summary),
+            is_no_experiment: is_only_submitter(summary),
             waiting: line.array.map(|counts| counts.queued),
             project: line.project.as_str().into(),
             name: line.name.as_str().into(),

@@ -147,6 +147,9 @@ async fn derive(
         None => crate::images::add_requested(node, &mut spec, request).await?,
     }
     earlier::add_inputs(node, &mut spec, &request.job_inputs, earlier).await?;
+    if let Some(training) = &request.each_checkpoint {
+        crate::evaluations::add_training(node, &mut spec, training).await?;
+    }
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
     check_input(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
@@ -313,6 +316,10 @@ pub async fn accept(
         tracing::warn!(error = error.message, "the settings of a job are not recorded as its parameters");
         Default::default()
     });
+    let group = group.or(spec.options.each_checkpoint.map(|_| GroupId::v7(daemon::unix_ms(), rand::random())));
+    if let Some(group) = group.filter(|_| spec.options.each_checkpoint.is_some()) {
+        node.write_all(crate::evaluations::opening(group, &spec)).await?;
+    }
     let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
     rights::note_target(accepted.group);
     versions::record_inputs(node, accepted.group, &inputs).await?;

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proto::experiment::configuration::is_seed_name;
 use proto::model::statistic::Statistic;
 use proto::model::track::Float;
 use proto::sweep::importance::importance;
+use proto::sweep::seeds::{SeedMean, means};
 use proto::sweep::trial::FROM_ZERO_HINT;
 use proto::sweep::{
     Definition, Distribution, EndReason, GENERATOR_FAILED, Goal, Params, Scheduler, Search, TrialOrder, outcome,
@@ -38,6 +40,8 @@ pub(super) struct Described<'a> {
     names: &'a Names,
     /// Stands for the trials that have no record.
     unstarted: Trial,
+    /// For the completed trials that repeat others with another seed.
+    means: BTreeMap<u32, SeedMean>,
 }
 
 impl<'a> Described<'a> {
@@ -50,7 +54,25 @@ impl<'a> Described<'a> {
                 round_of.get_mut(number as usize).into_iter().for_each(|slot| *slot = place);
             }
         }
-        Ok(Self { sweep, trials: trials.collect::<Result<_, _>>()?, round_of, names, unstarted: Trial::default() })
+        let (trials, (unstarted, means)) = (trials.collect::<Result<_, _>>()?, Default::default());
+        let mut described = Self { sweep, trials, round_of, names, unstarted, means };
+        described.means = described.means_over_seeds();
+        Ok(described)
+    }
+
+    fn means_over_seeds(&self) -> BTreeMap<u32, SeedMean> {
+        if !self.definition().space.parameters.iter().any(|parameter| is_seed_name(&parameter.name())) {
+            return BTreeMap::new();
+        }
+        let counts =
+            |trial: &Trial| trial.status() == TrialStatus::Completed && !trial.is_hidden && !trial.is_retracted;
+        let completed = self.recorded().filter(|(_, trial)| counts(trial));
+        means(completed.filter_map(|(number, trial)| Some((number, self.params(number, trial), trial.value()?.0))))
+    }
+
+    /// The value by which a trial with this `own` value is compared.
+    fn compared(&self, number: u32, own: f64) -> f64 {
+        self.means.get(&number).map_or(own, |mean| mean.value)
     }
 
     fn definition(&self) -> &Definition {
@@ -83,7 +105,7 @@ impl<'a> Described<'a> {
     fn rank(&self, number: u32, trial: &Trial) -> Option<(u8, std::cmp::Reverse<u64>, Float, u32)> {
         let state = trial.job_state.unwrap_or(JobState::Queued);
         let (value, _) = trial.value().filter(|_| !trial.is_hidden && !trial.is_retracted)?;
-        let (class, reached, loss) = self.definition().rank(state, trial.record(), value)?;
+        let (class, reached, loss) = self.definition().rank(state, trial.record(), self.compared(number, value))?;
         Some((class, reached, loss, number))
     }
 
@@ -299,8 +321,9 @@ impl<'a> Described<'a> {
         finished.sort_by_key(|(number, trial, _)| (trial.ended_unix_ms, *number));
         let mut improvements: Vec<Improvement> = Vec::new();
         for (finished, (number, trial, value)) in (1..).zip(finished) {
-            let loss = |value| self.definition().loss(value);
+            let (value, loss) = (self.compared(number, value), |value| self.definition().loss(value));
             if trial.status() == TrialStatus::Completed
+                && value.is_finite()
                 && improvements.last().is_none_or(|best| loss(value) < loss(best.value))
             {
                 let ended_unix_ms = trial.ended_unix_ms.unwrap_or_default();
@@ -370,6 +393,8 @@ impl<'a> Described<'a> {
             state: trial.status(),
             params: self.params(number, trial),
             value: trial.value().and_then(|(value, _)| finite(value)),
+            mean: self.means.get(&number).and_then(|mean| finite(mean.value)),
+            seeds: self.means.get(&number).map(|mean| mean.trials),
             step: trial.value().map(|(_, step)| step),
             reports: reports
                 .map(|(&step, (_, report))| ReportInfo { step, value: finite(report.value.get()) })

@@ -10,6 +10,7 @@ use api::version::{
 use axum::Json;
 use daemon::versions::Lineage;
 use daemon::{NodeError, NodeHandle};
+use proto::history::record::GroupRecord;
 use proto::history::record::JobRecord;
 use proto::version::series::{self, bare_name};
 use proto::version::{Asset, AssetKind, History, Link, PINS, Version, from_text};
@@ -271,7 +272,7 @@ fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Opti
         .group(id.group)?
         .filter(|group| !group.marks.deleted && crate::auth::rights::visible().allows_group(group));
     let mut params = group.as_ref().map(|group| group.settings()).unwrap_or_default();
-    let Some(submitted) = group.and_then(|group| group.submitted) else { return Ok(None) };
+    let Some(group @ GroupRecord { submitted: Some(submitted), .. }) = &group else { return Ok(None) };
     // A trial has its own command and parameters.
     let spec = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)
         .unwrap_or_else(|_| GroupSpec::clone(&submitted.spec));
@@ -280,7 +281,7 @@ fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Opti
         return Ok(None);
     }
     let (tracking, Lineage { read, made, .. }) =
-        (crate::describe::tracking(record.as_ref()), node.versions().lineage(id, &spec)?);
+        (crate::describe::tracking(group, record.as_ref()), node.versions().lineage(id, &spec)?);
     params.extend(api::job::command_params(&spec.command));
     params.extend(from_text::<BTreeMap<String, Value>>(&spec.params_json).unwrap_or_default());
     params.extend(tracking.params);

@@ -14,6 +14,7 @@ import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { askToServe } from '../services/deploy.js';
 import { askToCorrect, askToMove, askToRegister } from './corrections.js';
 import { editAndRun } from './edit.js';
+import { askToRetract, askToUndoRetraction } from './retraction.js';
 
 export function Actions({ job }) {
   const onJob = (other) => go(compareHref([job.id, other.id]));
@@ -23,6 +24,7 @@ export function Actions({ job }) {
     act(() => mark(job, { kept: !job.kept }), job.kept ? 'Clean-up may remove the files' : 'The files are kept');
   const mayRerun = maySubmit() && hasProcess(job);
   const failed = !job.sweep && job.array?.failed;
+  const retract = () => act(() => (job.retracted ? askToUndoRetraction : askToRetract)(job));
   const repeat = () => repeatFailed(job);
   useKeys({ c: compare, s: stop, r: mayRerun && (() => rerunJobs([job])) });
   return html`
@@ -62,6 +64,7 @@ export function Actions({ job }) {
           <${Button} icon="archive" onClick=${() => archiveJobs([job], !job.archived)}>
             ${job.archived ? 'Restore' : 'Archive'}
           <//>
+          <${Button} icon="stopped" onClick=${retract}>${job.retracted ? 'Undo the retraction' : 'Retract'}<//>
           <${Button} icon="trash" kind="danger" onClick=${() => remove(job)}>Delete<//>
         `
       }

@@ -193,7 +193,9 @@ function Best({ sweep, rows, parameters }) {
   if (!best) return html`<${Section} title=${title}><p class="hint">Only failed trials have a result.</p><//>`;
   const completed = rows.filter((row) => row.state === 'completed');
   const hasStep = best.state !== 'completed' || isSummarized(objective);
-  const gain = completed.length > 2 && best.value - completed[completed.length >> 1].value;
+  const step = hasStep && ` at step ${count(best.step)}`;
+  const shown = best.mean ?? best.value;
+  const gain = completed.length > 2 && shown - completed[completed.length >> 1].value;
   const facts = parameters.map(({ name }) => [
     name,
     name in best.params && html`<span title=${value(best.params[name], 15)}>${parameter(best.params[name])}</span>`,
@@ -201,9 +203,9 @@ function Best({ sweep, rows, parameters }) {
   return html`
     <${Section} title=${title} actions=${html`<a class="link" href=${jobHref(best.job)}>Trial ${best.number}</a>`}>
       <div class="row best">
-        <b title=${value(best.value, 15)}>${metric(best.value)}</b>
+        <b title=${value(shown, 15)}>${metric(shown)}</b>
         <p class="muted">
-          ${objectiveName(objective)}${hasStep && ` at step ${count(best.step)}`}<br />
+          ${objectiveName(objective)}${best.seeds ? `, mean of ${best.seeds} seeds` : step}<br />
           ${gain * signOf(sweep) > 0 && html`<span class="better">${delta(gain)}</span> to the median`}
         </p>
       </div>

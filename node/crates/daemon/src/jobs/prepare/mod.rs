@@ -2,6 +2,7 @@
 //! The user documentation describes which files a job finds.
 
 mod directory;
+mod evaluated;
 mod from_start;
 pub(crate) mod inherited;
 mod missing;
@@ -69,7 +70,11 @@ pub(super) async fn files(
     if may_continue || spec.round().len() > 1 {
         place::warn_unless_fixed(jobs, run);
     }
-    let earlier = steps::begin(jobs, run).await?;
+    let mut earlier = steps::begin(jobs, run).await?;
+    if let Some(folder) = run.fetching("the checkpoint", evaluated::add(jobs, run, &mut earlier)).await? {
+        let folder = work_dir(&run.context.home, run).join(folder);
+        env.insert("FNODE_CHECKPOINT_DIR".to_owned(), folder.to_string_lossy().into_owned());
+    }
     let (shared, sources) = start_files::unpack(jobs, run, &earlier).await?;
     env.extend(sources.map(|hash| (extensions::SOURCES_VARIABLE.to_owned(), hash.to_string())));
     directory::write_params(spec, &work_dir(&run.context.home, run))?;

@@ -181,6 +181,7 @@ impl StartFiles<'_> {
             added.push((input.clone(), self.select(input).await?.0));
         }
         self.all = Manifest { removed: Vec::new(), ..merged(&self.all, &earlier.changes) };
+        self.input_times.extend(earlier.times.clone());
         for (job, input, source) in earlier.sources.iter().filter(|(_, input, _)| input.is_in_place()) {
             let (mut all, step) = (Manifest::default(), &input.step);
             for (_, record) in &source.jobs {

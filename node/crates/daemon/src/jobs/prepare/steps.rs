@@ -30,7 +30,7 @@ use crate::records::StoredSweeps;
 const RECORDS_WAIT: Duration = Duration::from_secs(5);
 const RECORDS_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Gives the job back to its coordinator, which offers it again later.
-const NOT_YET: StartFailure = StartFailure::BundleMissing(ContentId([0; 32]));
+pub(super) const NOT_YET: StartFailure = StartFailure::BundleMissing(ContentId([0; 32]));
 
 #[derive(Default)]
 pub(super) struct EarlierOutputs {
@@ -43,6 +43,8 @@ pub(super) struct EarlierOutputs {
     pub(super) changes: Manifest,
     /// The outputs from which these changes come, in their order.
     pub(super) needed: Vec<Input>,
+    /// The times of the changes that come from no outputs, in nanoseconds since 1970.
+    pub(super) times: BTreeMap<String, i64>,
 }
 
 /// The jobs that an input stands for and that have ended. For a sweep, that is its best trial, or all.
@@ -200,7 +202,7 @@ pub(crate) fn has_ended(jobs: &Jobs, job: JobId) -> bool {
 }
 
 /// Waits until this node knows how the `earlier` jobs have ended. Without `must_end`, some may still run.
-async fn wait_for(jobs: &Jobs, earlier: Vec<JobId>, must_end: bool) -> Result<(), StartFailure> {
+pub(super) async fn wait_for(jobs: &Jobs, earlier: Vec<JobId>, must_end: bool) -> Result<(), StartFailure> {
     let has_ended = |job: &JobId| has_ended(jobs, *job);
     if !earlier.iter().all(has_ended) {
         jobs.replication.catch_up().await.map_err(|_| NOT_YET)?;

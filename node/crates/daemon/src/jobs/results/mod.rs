@@ -8,6 +8,7 @@ pub(crate) mod log_times;
 pub(crate) mod logs;
 pub mod reported;
 pub(crate) mod runtime_info;
+mod scores;
 pub mod times;
 pub(crate) mod traceback;
 pub(crate) mod used;

@@ -9,6 +9,7 @@ use proto::history::record::JobRecord;
 use proto::model::track::{Summary, Tracked};
 use proto::{AttemptId, ContentId, JobId, NodeId};
 
+use super::scores;
 use crate::bundle::{artifacts, file};
 use crate::error::NodeError;
 use crate::jobs::Jobs;
@@ -57,6 +58,9 @@ impl Jobs {
         cut: PointSelection,
     ) -> Result<Option<Page>, NodeError> {
         let cut = bounded(cut);
+        if let Some(points) = scores::of_job(self, job)?.get(metric) {
+            return Ok(Some(scores::cut(points, cut)));
+        }
         let (attempt, worker) = match source(self, job, 0).await? {
             None => return Ok(None),
             Some(PointsLocation::Sealed(points)) => {
@@ -97,6 +101,9 @@ impl Jobs {
         range: PointRange,
         reduction: Reduction,
     ) -> Result<Option<Page>, NodeError> {
+        if let Some(points) = scores::of_job(self, job)?.get(metric).filter(|_| rank == 0) {
+            return Ok(Some(scores::range(points, range)));
+        }
         let metric = metric.to_owned();
         match source(self, job, rank).await? {
             None => Ok(None),
@@ -130,6 +137,16 @@ impl Jobs {
 
 /// Names of a job's metrics that come after `after`, as many as fit into one response.
 pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, NodeError> {
+    let mut names = logged_names(jobs, job, after).await?;
+    let last = names.series.last().filter(|_| names.has_more).map(|(name, _)| name.clone());
+    let is_on_page = |name: &String| name.as_str() > after && last.as_ref().is_none_or(|last| name < last);
+    let scored = scores::of_job(jobs, job)?.into_iter().filter(|(name, _)| is_on_page(name));
+    names.series.extend(scored.map(|(name, points)| (name, points.len() as u64)));
+    names.series.sort();
+    Ok(names)
+}
+
+async fn logged_names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, NodeError> {
     let after = after.to_owned();
     let (attempt, worker) = match source(jobs, job, 0).await? {
         None => return Ok(Names::default()),
@@ -148,6 +165,20 @@ pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, N
 
 /// Data points of several metrics of a job. Metrics that the job does not have are missing in the result.
 pub async fn several(
+    jobs: &Arc<Jobs>,
+    job: JobId,
+    mut wanted: Vec<(String, PointSelection)>,
+) -> Result<BTreeMap<String, Page>, NodeError> {
+    let scored = scores::of_job(jobs, job)?;
+    let of_scores = Vec::from_iter(wanted.extract_if(.., |(metric, _)| scored.contains_key(metric)));
+    let mut pages = several_logged(jobs, job, wanted).await?;
+    pages.extend(
+        of_scores.into_iter().map(|(metric, cut)| (metric.clone(), scores::cut(&scored[&metric], bounded(cut)))),
+    );
+    Ok(pages)
+}
+
+async fn several_logged(
     jobs: &Arc<Jobs>,
     job: JobId,
     wanted: Vec<(String, PointSelection)>,

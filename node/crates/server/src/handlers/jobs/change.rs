@@ -88,7 +88,9 @@ pub(crate) async fn delete(node: NodeHandle, Path(id): Path<String>) -> ApiResul
 fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
     let mut whole = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).chain(resumed_by(node, id)?);
     whole.try_for_each(|job| check_unregistered(node, job))?;
-    Ok(deleted_with(node, id)?.into_iter().rev().map(|job| Event::Marked { job, mark: Mark::Deleted }).collect())
+    let jobs = deleted_with(node, id)?;
+    let marks = jobs.iter().rev().map(|&job| Event::Marked { job, mark: Mark::Deleted });
+    Ok(marks.chain(crate::evaluations::reopening(node, jobs.iter().copied())?).collect())
 }
 
 /// The earlier jobs of the experiment that `id` ends, as far as no other job continues them. Blocks.
@@ -109,7 +111,7 @@ fn resumed_by(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
     Ok(earlier.into_iter().rev().take_while(|job| !continued.contains(job) && !continued.contains(&id)).collect())
 }
 
-/// The job, and the rounds, parts and earlier jobs that go with it. Blocks.
+/// The job, and the rounds, parts, evaluations and earlier jobs that go with it. Blocks.
 pub(crate) fn deleted_with(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
     let mut jobs: Vec<JobId> =
         [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).chain(resumed_by(node, id)?).collect();
@@ -117,12 +119,15 @@ pub(crate) fn deleted_with(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, A
     for found in node.all_groups(GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() }) {
         let (part, record) = found?;
         let parent = record.submitted.as_ref().and_then(|it| it.spec.parent).filter(|_| record.is_finished());
-        parts.extend(parent.map(|parent| (JobId::only(part), parent)));
+        let options = record.submitted.as_ref().map(|it| &it.spec.options).filter(|_| record.is_finished());
+        let evaluated = options.into_iter().flat_map(|it| [it.each_checkpoint, it.evaluation_series.map(JobId::only)]);
+        parts.extend(evaluated.chain([parent]).flatten().map(|parent| (JobId::only(part), parent)));
     }
     let mut parents: BTreeSet<JobId> = jobs.iter().copied().collect();
     while !parents.is_empty() {
         let is_deleted = |of: &JobId| parents.contains(of) || parents.contains(&JobId::only(of.group));
         parents = parts.extract_if(.., |(_, of)| is_deleted(of)).map(|(part, _)| part).collect();
+        parts.retain(|(part, _)| !parents.contains(part));
         jobs.extend(&parents);
     }
     Ok(jobs)

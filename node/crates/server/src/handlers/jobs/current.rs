@@ -28,9 +28,9 @@ pub(crate) async fn with_latest_metrics(node: &NodeHandle, page: JobPage) -> Job
 async fn present(node: &NodeHandle, line: JobLine) -> (JobLine, bool) {
     let runs = line.state == JobStatus::Running && line.array.is_none();
     let Some(id) = line.id.parse::<JobId>().ok().filter(|_| runs) else { return (line, true) };
-    let Ok(Some(record)) = node.job(id) else { return (line, true) };
+    let (Ok(Some(group)), Ok(Some(record))) = (node.group(id.group), node.job(id)) else { return (line, true) };
     match reported::with_current(node.jobs(), id, record, false).await {
-        Ok(record) => (JobLine { tracking: describe::tracking(Some(&record)), ..line }, true),
+        Ok(record) => (JobLine { tracking: describe::tracking(&group, Some(&record)), ..line }, true),
         Err(_) => (line, false),
     }
 }

@@ -37,7 +37,7 @@ pub(crate) async fn list(
             let is_failure = it.has_own_failure && seen.line.state == JobStatus::Failed;
             if at < LATEST_MAX || (is_failure && failures < FAILURES_MAX) {
                 failures += usize::from(is_failure);
-                let tracking = describe::tracking(seen.job.as_ref());
+                let tracking = describe::tracking(&record, seen.job.as_ref());
                 jobs.push(JobLine { ended_unix_ms: Some(it.ended_unix_ms), tracking, ..seen.line });
             }
         }

@@ -111,7 +111,7 @@ pub(super) struct Seen {
 impl Seen {
     /// The complete row, with the record of the job if that is wanted.
     pub(super) fn into_line(self, group: &GroupRecord, has_record: bool, infos: &mut RuntimeInfos<'_>) -> JobLine {
-        let line = JobLine { tracking: describe::tracking(self.job.as_ref()), ..self.line };
+        let line = JobLine { tracking: describe::tracking(group, self.job.as_ref()), ..self.line };
         let recorded = has_record.then(|| describe::recorded(&line, group, self.job.as_ref(), |it| infos.get(it)));
         JobLine { recorded, ..line }
     }

@@ -246,8 +246,9 @@ fn with_declared_sources(
             declared.push((step, OriginSourceKind::Input, ".".to_owned()));
         }
     }
-    let resumed = submitted.spec.options.resume.as_ref();
-    declared.extend(resumed.map(|resume| (resume.job, OriginSourceKind::Checkpoint, String::new())));
+    let options = &submitted.spec.options;
+    let saver = options.resume.as_ref().map(|resume| resume.job).or(options.each_checkpoint);
+    declared.extend(saver.map(|saver| (saver, OriginSourceKind::Checkpoint, String::new())));
     let mut sources = Vec::new();
     for (maker, kind, name) in declared {
         if maker != id && readable_job(node, maker)?.is_some() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use proto::history::newest::ListPlace;
-use proto::history::record::{GroupRecord, JobRecord};
+use proto::history::record::GroupRecord;
 use proto::model::track::Summary;
 use proto::{GroupId, JobId, Member};
 
@@ -37,7 +37,8 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
         let mut push = |id: JobId, seen: Option<Seen>| {
             scanned = counted(scanned)?;
             if let Some(seen) = seen.filter(|seen| fits(seen, group, &record, wanted, seeing)) {
-                page.push(&row(&seen.line, &record, seen.job.as_ref(), newest_first(place, id.member)), id);
+                let summary = describe::scored_summary(&record, seen.job.as_ref());
+                page.push(&row(&seen.line, &record, summary.as_deref(), newest_first(place, id.member)), id);
             }
             Ok::<_, ApiError>(())
         };
@@ -120,7 +121,7 @@ pub(super) fn members(
         let id = JobId { group: id, member };
         if let Some(Seen { line, job, .. }) = filter.admit(id, group, job, seeing) {
             let index = if let Member::Index(index) = member { index } else { 0 };
-            page.push(&row(&line, group, job.as_ref(), index.into()), id);
+            page.push(&row(&line, group, job.as_ref().and_then(describe::summary), index.into()), id);
         }
         Ok::<_, ApiError>(ControlFlow::Continue(()))
     })?;
@@ -135,8 +136,7 @@ fn counted(scanned: usize) -> Result<usize, ApiError> {
     Err(ErrorBody::bad_input(message, "select fewer jobs by project, state, user, node, name or age").into())
 }
 
-fn row<'a>(line: &'a JobLine, group: &'a GroupRecord, job: Option<&'a JobRecord>, tie: u128) -> SortRow<'a> {
-    let summary: Option<&Summary> = job.and_then(describe::summary);
+fn row<'a>(line: &'a JobLine, group: &'a GroupRecord, summary: Option<&'a Summary>, tie: u128) -> SortRow<'a> {
     let params_json = group.submitted.as_ref().map_or("", |submitted| &submitted.spec.params_json);
     SortRow { line, summary, params_json, tie }
 }

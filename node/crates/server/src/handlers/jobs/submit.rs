@@ -135,7 +135,11 @@ pub(crate) async fn rerun(
         return Err(ErrorBody::bad_input("--failed and --resume choose the jobs", "leave out --array").into());
     }
     let inputs = spec.options.job_inputs.as_deref().unwrap_or_default();
-    let waited = spec.after.iter().any(|it| inputs.iter().all(|(job, _)| *job != it.on)) && !options.has("after");
+    let waited = spec
+        .after
+        .iter()
+        .any(|it| Some(it.on) != spec.options.each_checkpoint && inputs.iter().all(|(job, _)| *job != it.on))
+        && !options.has("after");
     crate::params::keep_together(&submitted.spec, &spec, &mut request)?;
     change(&node, &mut spec, RerunRequest { resume: false, failed: false, ..request }).await?;
     check_input(id, &spec)?;
@@ -158,7 +162,14 @@ pub(crate) async fn rerun(
     spec.user = acting_user::of_request(&caller).await?;
     require_own_function(&spec, &submitted.spec.user)?;
     check_secrets(&node, &caller, &spec).await?;
+    let resumed = spec.options.resume.as_ref().map(|resume| resume.job);
     let mut response = accept(&node, repeats::request_id(), spec, &view, &names).await?;
+    if let Some((earlier, later)) = resumed.zip(response.id.parse().ok()) {
+        for mut evaluation in crate::evaluations::continued(&node, earlier, later)? {
+            submission::work::adopt(&node, &caller, &mut evaluation).await?;
+            drop(accept(&node, None, evaluation, &view, &names).await?);
+        }
+    }
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
