@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::sweep::seeds::is_seed;
 use crate::text::matches_glob;
 
 /// Values by names such as `param:lr`, `file:model.py` and `package:torch`.
@@ -30,16 +31,6 @@ pub struct RunSample {
 pub fn is_joined(over: &[String], name: &str) -> bool {
     let bare = name.split_once(':').map_or(name, |(_, bare)| bare);
     over.iter().any(|glob| matches_glob(glob, name) || matches_glob(glob, bare))
-}
-
-#[must_use]
-pub fn is_seed_name(name: &str) -> bool {
-    let name = name.to_lowercase();
-    ["seed", "random_state", "seed_everything"].iter().any(|end| name.ends_with(end))
-}
-
-pub(crate) fn is_seed(name: &str, value: &str) -> bool {
-    value.parse::<i128>().is_ok() && is_seed_name(name)
 }
 
 fn is_place(name: &str) -> bool {

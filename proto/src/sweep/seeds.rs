@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::experiment::configuration::is_seed;
 use crate::model::sweep::space::Params;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -10,6 +9,16 @@ pub struct SeedMean {
     /// It is not finite if one of the seeds has diverged.
     pub value: f64,
     pub trials: u32,
+}
+
+#[must_use]
+pub fn is_seed_name(name: &str) -> bool {
+    let name = name.to_lowercase();
+    ["seed", "random_state", "seed_everything"].iter().any(|end| name.ends_with(end))
+}
+
+pub(crate) fn is_seed(name: &str, value: &str) -> bool {
+    value.parse::<i128>().is_ok() && is_seed_name(name)
 }
 
 fn has_seed(params: &Params) -> bool {

@@ -4,19 +4,20 @@
 //! Each controller lies beside the routes of its feature. It follows the changes of the log, asks `rules` what to do,
 //! and does it with the functions of these routes, so the same checks apply as to a user's request.
 
+mod evaluations;
 mod private_files;
 
 use daemon::NodeHandle;
 use tokio::task::JoinSet;
 
 use crate::auth::rights::as_node;
-use crate::{evaluations, pools, schedules, webhooks, workspaces};
+use crate::{pools, schedules, webhooks, workspaces};
 
 /// The controllers run until the result is dropped.
 #[must_use]
 pub fn start(node: &NodeHandle) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(as_node(evaluations::controller::run(node.clone())));
+    tasks.spawn(as_node(evaluations::run(node.clone())));
     tasks.spawn(as_node(pools::controller::run(node.clone())));
     tasks.spawn(as_node(schedules::controller::run(node.clone())));
     tasks.spawn(as_node(webhooks::controller::run(node.clone())));

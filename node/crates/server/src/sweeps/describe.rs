@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proto::experiment::configuration::is_seed_name;
 use proto::model::statistic::Statistic;
 use proto::model::track::Float;
 use proto::sweep::importance::importance;
-use proto::sweep::seeds::{SeedMean, means};
+use proto::sweep::seeds::{SeedMean, is_seed_name, means};
 use proto::sweep::trial::FROM_ZERO_HINT;
 use proto::sweep::{
     Definition, Distribution, EndReason, GENERATOR_FAILED, Goal, Params, Scheduler, Search, TrialOrder, outcome,

@@ -1,7 +1,5 @@
-//! `--each-checkpoint`. This file checks a submission and opens evaluations, and `controller.rs` follows the open ones.
-//! `proto::experiment::evaluation` has the rules.
-
-pub(crate) mod controller;
+//! `--each-checkpoint`. This file checks a submission and opens evaluations, and `controllers/evaluations.rs` follows
+//! the open ones. `proto::experiment::evaluation` has the rules.
 
 use api::error::ErrorBody;
 use daemon::{NodeError, NodeHandle};

@@ -34,7 +34,7 @@ struct OpenEvaluation {
     training: JobId,
 }
 
-pub(crate) async fn run(node: NodeHandle) {
+pub(super) async fn run(node: NodeHandle) {
     loop {
         let mut changes = node.changes();
         match look(&node).await {
