@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import unittest
+from pathlib import Path
 
 import pytest
 
@@ -17,6 +18,13 @@ from testing.lab import until
 import foundations
 
 SHOW = "env | grep '^[A-Z]*_VISIBLE_DEVICES='"
+BATCH = """#!/bin/bash
+#SBATCH --gres=gpu:2 --ntasks-per-gpu=1 --overcommit
+srun sh -c 'echo $CUDA_VISIBLE_DEVICES $APPTAINERENV_CUDA_VISIBLE_DEVICES' | sort
+srun --gpu-bind=map_gpu:1,0 sh -c 'echo $SLURM_PROCID:$CUDA_VISIBLE_DEVICES' | sort
+for _ in 1 2; do srun -n1 --gpu-bind=none sh -c 'echo begins $CUDA_VISIBLE_DEVICES; echo ends' & done; wait
+docker run -it -e A --gpus all image --gpus all
+"""
 # A Docker that works up to the creation of a job's container. It records the options of that call.
 DOCKER = """case "$1" in
 info) echo '{{"KernelVersion": "'$(uname -r)'", "Name": "'$(uname -n)'", "CDISpecDirs": ["{0}/cdi"]}}' ;;
@@ -88,6 +96,23 @@ class Gpus(cases.Nodes):
         self.assertEqual(self.variables(self.submit("--gpus", "1", "--cache", script=work))["CUDA"], "0")
         self.assertGreater(json.loads(self.fnode("usage", "--json"))["total"]["gpu_hours_saved"], 0)
         self.assertEqual(self.variables(self.submit("--cache", script=work))["CUDA"], "")
+
+    @pytest.mark.gate
+    def test_tasks_and_the_containers_of_a_job_get_only_its_cards(self):
+        self.cards(3)
+        tools, project = Path(self.path("tools")), Path(self.path("batch"))
+        for folder in tools, project:
+            folder.mkdir()
+        (tools / "docker").write_text('#!/bin/sh\necho "$@"\n')
+        (tools / "docker").chmod(0o755)
+        self.start(offers=3, PATH=f"{tools}:{os.environ['PATH']}", FNODE_CONTAINERS="off")
+        busy = self.submit("--gpus", "1", script="sleep 1000")
+        until(lambda: self.job(busy)["state"] == "running")
+        (project / "job.sh").write_text(BATCH)
+        log = self.fnode("submit", "--follow", "--cpus", "0.2", str(project), "--sbatch", "job.sh")
+        expected = ["1 1", "2 2", "0:2", "1:1", "begins 1,2", "ends", "begins 1,2", "ends"]
+        expected.append('run -it -e A --gpus "device=1,2" image --gpus all')
+        self.assertEqual([line for line in log.splitlines() if not line.startswith(("fnode", "srun"))], expected)
 
     def test_jobs_get_the_cards_that_they_ask_for(self):
         self.machine.nvidia("GPU-d", bus=1, model="L4")

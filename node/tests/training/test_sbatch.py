@@ -128,6 +128,17 @@ class Details(BatchCase):
         log = "\n".join(self.completed(job))
         self.assertRegex(log, "(?s)code 7.*do not fit.*cannot honour --multi-prog.*cannot run nothing.*code 2\n600000")
 
+    def test_the_end_time_a_step_on_one_node_and_the_input_variables_are_as_in_slurm_23(self):
+        self.start("a", "b")
+        script = """echo $((SLURM_JOB_END_TIME - SLURM_JOB_START_TIME)) $(((SLURM_JOB_END_TIME - $(date +%s)) / 1900))
+            srun -N1 echo once
+            SLURM_KILL_BAD_EXIT=1 srun sh -c '[ $SLURM_PROCID = 1 ] && exit 7; sleep 1000' 2> /dev/null; echo code $?
+            export SLURM_OVERLAP=1; srun bash -c 'gate client' & srun -n1 echo beside; wait"""
+        job = self.sbatch("-N2 --ntasks-per-node=1 -t 60", script)
+        self.printed(job, "beside")
+        self.open_gate("client")
+        self.assertEqual(self.completed(job), ["3600 1", "once", "code 7", "beside"])
+
     def test_a_step_fails_if_its_output_cannot_be_written(self):
         self.start("a")
         job = self.sbatch("-n1", "srun echo result > /dev/full; echo code $?")

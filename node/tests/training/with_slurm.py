@@ -23,7 +23,7 @@ echo = $SLURM_{JOB_NAME,NNODES,JOB_NUM_NODES,NTASKS,NPROCS,NTASKS_PER_NODE,TASKS
 echo = $SLURM_{JOB_CPUS_PER_NODE,MEM_PER_NODE,NODEID} $SLURM_ARRAY_TASK_{ID,COUNT,MIN,MAX,STEP}
 echo = $(scontrol show hostnames 'a[08-10],b')
 last=$(scontrol show hostnames | tail -1)
-for options in "" -n2 -n3 -N1 -n1 "-N1 -n1 -w $last" "-r1 -N1 -n1" "-n4 -m cyclic"; do
+for options in "" -n2 -n3 -n1 "-N1 -n1 -w $last" "-r1 -N1 -n1" "-n4 -m cyclic"; do
     srun $options bash -c 'echo = $SLURM_{PROCID,LOCALID,NODEID,NTASKS,NNODES,JOB_NUM_NODES,GTIDS,STEP_ID,STEP_TASKS_PER_NODE} \\
         $([ $SLURMD_NODENAME = $0 ] && echo last)' $last | sort
 done

@@ -20,7 +20,6 @@ pub(crate) struct StepRequest {
     pub(crate) required: Vec<usize>,
     pub(crate) excluded: Vec<usize>,
     pub(crate) cpus_per_task: u64,
-    /// Without these two, the tasks see all GPUs, and reserve none.
     pub(crate) gpus_per_task: Option<u64>,
     pub(crate) gpus_per_node: Option<u64>,
     pub(crate) is_cyclic: bool,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use api::submit::signal_name;
 use cli::output::{say, write_out};
 use client::error::{ClientError, plain};
+use client::submit::sbatch::binding::{GpuBinding, take_binding};
 use client::submit::sbatch::options;
 use client::submit::sbatch::options::{SBATCH, SRUN, SlurmOptions, take, take_count};
 use client::submit::sbatch::{translation, values};
@@ -31,7 +32,22 @@ use crate::{SIGNAL_VARIABLE, VariableMap, files, number, own_variables, text};
 /// Options that change nothing here, beside those that are ignored in headers.
 const HARMLESS: &str = "constraint cpu-bind cpu_bind cpus-per-gpu exact exclusive job-name mem mem-per-cpu mem-per-gpu \
     partition preserve-env pty unbuffered whole";
+/// The variables from which `srun` takes the options that are not given. The others are read where they count.
+const INPUT_VARIABLES: [(&str, &str); 11] = [
+    ("SLURM_KILL_BAD_EXIT", "kill-on-bad-exit"),
+    ("SLURM_OVERLAP", "overlap"),
+    ("SLURM_LABELIO", "label"),
+    ("SLURM_WAIT", "wait"),
+    ("SLURM_TIMELIMIT", "time"),
+    ("SLURM_GRES", "gres"),
+    ("SLURM_REMOTE_CWD", "chdir"),
+    ("SRUN_CPUS_PER_TASK", "cpus-per-task"),
+    ("SRUN_EXPORT_ENV", "export"),
+    ("SRUN_OUTPUT", "output"),
+    ("SRUN_ERROR", "error"),
+];
 const INPUT_MAX: u64 = 4 << 20;
+const TOO_FEW_GPUS: &str = "the step has too few GPUs for its binding; correct --gpu-bind, or ask for more";
 const TASKS_MAX: u64 = 1_024;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time after which a step says that it waits.
@@ -74,9 +90,14 @@ pub(crate) async fn run(words: &[String]) -> Result<u8, String> {
     }
     let hosts = values::hosts(text(&own, HOSTS)).ok_or("it works only in a batch script; use fnode submit --sbatch")?;
     let base = link::variables_of(number(&own, link::RANK).unwrap_or(0), None).await?;
+    for (name, option) in INPUT_VARIABLES {
+        if let Some(value) = own.get(name).filter(|value| !["", "0", "no"].contains(&value.as_str())) {
+            given.entry(option).or_insert_with(|| value.clone());
+        }
+    }
     let (job, step) = request(&mut given, &mut own, &hosts)?;
     let (limits, overlaps) = (limits(&mut given)?, given.remove("overlap").is_some());
-    let binds_gpus = given.remove("gpu-bind").as_deref().unwrap_or(text(&own, "SLURM_GPU_BIND")) != "none";
+    let binding = binding(&mut given, &own, &step)?;
     // Without the interface, each process of an MPI program would compute everything alone.
     let remedy = "fnode starts no ranks of MPI, so use mpirun on one node";
     let is_alone = take(&mut given, "mpi", |kind| (kind == "none" || step.tasks == 1).then_some(()), remedy)?.is_some();
@@ -98,16 +119,24 @@ pub(crate) async fn run(words: &[String]) -> Result<u8, String> {
             // Below another srun, these are the values of its task.
             all.retain(|name, _| !order.changes.contains_key(name) || order.changes.contains_key("SLURM_STEP_ID"));
             all.extend(variables.of_slurm(node, local));
-            let gpus = match step.gpus_per_task.filter(|_| binds_gpus).map(|each| each as usize) {
-                Some(each) => Some(part.gpus.iter().copied().skip(local * each).take(each).collect()),
-                None => step.gpus_per_task.or(step.gpus_per_node).map(|_| part.gpus.clone()),
-            };
-            TaskOrder { rank, variables: all, gpus }
+            let gpus = (job.gpus > 0).then(|| binding.of_task(&part.gpus, local as u64).ok_or(TOO_FEW_GPUS));
+            Ok(TaskOrder { rank, variables: all, gpus: gpus.transpose()? })
         };
-        order.tasks = part.ranks.iter().enumerate().map(task).collect();
+        order.tasks = part.ranks.iter().enumerate().map(task).collect::<Result<_, &str>>()?;
         requests.push(KeeperRequest::Start(Box::new(order.clone())));
     }
     follow(order.id, &parts, &requests, (&limits, &files), text(&base, SIGNAL_VARIABLE)).await
+}
+
+/// `--gpus-per-task` and `--ntasks-per-gpu` imply a binding.
+fn binding(given: &mut SlurmOptions, own: &VariableMap, step: &StepRequest) -> Result<GpuBinding, String> {
+    if !given.contains_key("gpu-bind") && !given.contains_key("tres-bind") {
+        let inherited = [("gpu-bind", "SLURM_GPU_BIND"), ("tres-bind", "SLURM_TRES_BIND")];
+        given.extend(inherited.into_iter().filter_map(|(option, name)| Some((option, own.get(name)?.clone()))));
+    }
+    let per_gpu = number(own, "SLURM_NTASKS_PER_GPU").filter(|&tasks| tasks > 0);
+    let implied = step.gpus_per_task.map(GpuBinding::PerTask).or(per_gpu.map(GpuBinding::Single));
+    Ok(take_binding(given)?.as_deref().and_then(GpuBinding::read).or(implied).unwrap_or(GpuBinding::All))
 }
 
 /// Reads the options about nodes and tasks. Like Slurm's, this `srun` has its defaults from the variables.
@@ -124,7 +153,9 @@ fn request(
         take(given, "nodes", values::range, "write a number above 0")?.map(|(min, max)| max.min(usable).max(min));
     let (each, cpus_per_task) = (take_count(given, "ntasks-per-node")?, take_count(given, "cpus-per-task")?);
     let nodes = asked.unwrap_or(usable).max(required.len() as u64).max(1);
-    let tasks = take_count(given, "ntasks")?.or(each.map(|each| each * nodes)).or(number(own, "SLURM_NTASKS"));
+    // On fewer nodes, a step has the tasks of these nodes, and not all of the job.
+    let per_node = each.or(asked.and(number(own, "SLURM_NTASKS_PER_NODE")));
+    let tasks = take_count(given, "ntasks")?.or(per_node.map(|each| each * nodes)).or(number(own, "SLURM_NTASKS"));
     let tasks = tasks.filter(|&tasks| tasks > 0).unwrap_or(nodes);
     let nodes = nodes.min(tasks);
     for (name, value) in [("SLURM_NTASKS_PER_NODE", each), ("SLURM_CPUS_PER_TASK", cpus_per_task)] {
@@ -139,6 +170,8 @@ fn request(
     let gpus_per_node = gpus("gres")?.or(gpus("gpus-per-node")?).or(gpus("gpus")?.map(|all| all.div_ceil(nodes)));
     let gpus_per_task =
         gpus("gpus-per-task")?.or(number(own, "SLURM_GPUS_PER_TASK").filter(|_| gpus_per_node.is_none()));
+    // A step that asks for no number has all GPUs of the job, so that steps side by side take turns.
+    let gpus_per_node = gpus_per_node.or(number(own, "SLURM_GPUS_ON_NODE").filter(|_| gpus_per_task.is_none()));
     let read = |text: &str| ["block", "*", "cyclic"].iter().position(|&it| text.split(':').next() == Some(it));
     let distribution = take(given, "distribution", read, "write block or cyclic")?;
     let is_cyclic = distribution.or(read(text(own, "SLURM_DISTRIBUTION"))) == Some(2);

@@ -174,12 +174,13 @@ pub(crate) fn of_task(base: &VariableMap, order: &StepOrder, task: &TaskOrder, p
     }
     all.extend(task.variables.clone());
     if let Some(positions) = &task.gpus {
-        let lists = base.iter().filter(|(name, _)| name.ends_with("_VISIBLE_DEVICES") || *name == "ZE_AFFINITY_MASK");
+        let lists =
+            base.iter().filter(|(name, _)| name.ends_with("_VISIBLE_DEVICES") || name.ends_with("ZE_AFFINITY_MASK"));
         // With ROCm's variable, the others count among the GPUs that it shows.
         let has_rocm = !text(base, "ROCR_VISIBLE_DEVICES").is_empty();
         for (name, list) in lists.filter(|(name, list)| !list.is_empty() && !name.starts_with("NVIDIA_")) {
             let cards: Vec<&str> = list.split(',').collect();
-            let is_relative = has_rocm && name != "ROCR_VISIBLE_DEVICES";
+            let is_relative = has_rocm && !name.ends_with("ROCR_VISIBLE_DEVICES");
             let card = |(at, &position): (usize, &u64)| cards.get(if is_relative { at } else { position as usize });
             all.insert(
                 name.clone(),

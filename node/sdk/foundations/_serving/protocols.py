@@ -8,7 +8,7 @@ import json
 from . import RequestError, checks, require
 from .columns import CSV, TENSORS
 from .inputs import Inputs
-from .values import to_json
+from .values import tensors_to_json, to_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -119,7 +119,7 @@ class Infer(Request):
 
         named = checks.named_outputs(self._function, value, self._wanted)
         outputs, binary = tensors.encode_outputs(named, self._wanted, self._is_binary, not self.is_stream)
-        head = to_json(dict(self._head, outputs=outputs))
+        head = tensors_to_json(dict(self._head, outputs=outputs))
         return (b"".join([head, *binary]), len(head)) if binary else (head, 0)
 
 

@@ -64,6 +64,11 @@ def to_json(value: Any) -> bytes:
         return _encode(_cleaned(value)).encode()
 
 
+def tensors_to_json(value: Any) -> bytes:
+    """Writes NaN and infinity as Triton does, because a client would read ``null`` as NaN."""
+    return json.dumps(value, separators=(",", ":"), default=plain).encode()
+
+
 def count_predictions(value: Any) -> Tuple[float, int]:
     """Sum and number of the numbers in a result. Of a dict, the item ``prediction`` counts, or else the first one."""
     try:

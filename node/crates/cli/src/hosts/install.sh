@@ -62,6 +62,7 @@ Environment=FNODE_RESPAWN=0
 ExecStart=/bin/sh "%h/.local/share/fnode/machines/$machine/start"
 Restart=on-failure
 KillMode=process
+OOMPolicy=continue
 LimitMEMLOCK=infinity
 
 [Install]

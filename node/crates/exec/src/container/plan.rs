@@ -206,12 +206,13 @@ pub(super) fn common_options(engine: &Engine) -> Vec<String> {
     options.push(limit("locks", TAG));
     match engine.kind {
         // Podman asks for more than this process has, which fails without the right to raise limits.
-        EngineKind::Podman => options.extend([
-            limit("nproc", processes_max()),
-            limit("nofile", getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(1 << 20)),
-        ]),
+        EngineKind::Podman => options.push(limit("nproc", processes_max())),
         // With `userns-remap`, the user inside would not own the files of the job.
         EngineKind::Docker => options.push("--userns=host".to_owned()),
+    }
+    // Docker 29 would allow only 1,024. The daemon of rootless Docker cannot raise its own limit.
+    if engine.kind == EngineKind::Podman || !engine.is_rootless {
+        options.push(limit("nofile", getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(1 << 20)));
     }
     options
 }

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 use super::engine::LocalPool;
 
+/// Room for environments, inputs and outputs. It is the most that GKE Autopilot gives a usual pod.
+const DISK: &str = "10Gi";
 /// A container at its limit is killed as a whole, so the limit is this much above what jobs get.
 const DAEMON_MEMORY: u64 = 512 << 20;
 /// The deadline of a pod also counts the pull of its image.
@@ -96,7 +98,7 @@ pub(super) fn job(local: &LocalPool, allocation: &str, image: &str, command: Opt
         "name": "fnode",
         "image": image,
         "command": ["sh", "-c", script, "sh", setup.program.as_deref().unwrap_or("fnode"), "/ticket/ticket"],
-        "resources": {"limits": limits},
+        "resources": {"limits": limits, "requests": {"ephemeral-storage": if command.is_some() { DISK } else { "0" }}},
         "volumeMounts": [
             {"name": "ticket", "mountPath": "/ticket", "readOnly": true},
             {"name": "scratch", "mountPath": "/tmp"},

@@ -1,5 +1,6 @@
 //! Translates the headers of a batch script of Slurm into options. `docs/design/batch-scripts.md` explains the design.
 
+pub mod binding;
 pub mod headers;
 pub mod options;
 mod resources;

@@ -30,7 +30,7 @@ const IGNORED: [(&str, &str); 5] = [
     ("account qos nice priority wckey comment", "see --project, --priority and --preemptible"),
     (
         "hint threads-per-core ntasks-per-core ntasks-per-socket sockets-per-node cores-per-socket cpu-freq gpu-freq \
-         mem-bind gpu-bind gres-flags core-spec thread-spec extra-node-info tres-bind",
+         mem-bind gres-flags core-spec thread-spec extra-node-info",
         "tasks are not bound to parts of a node",
     ),
     (
@@ -123,9 +123,7 @@ impl Translation {
             }
             None => self.variable(SIGNAL_VARIABLE, given.request().signal.map(|signal| short_name(&signal.name))),
         }
-        if headers.get("gpu-bind").is_some_and(|value| value == "none") {
-            self.variable("SLURM_GPU_BIND", headers.remove("gpu-bind"));
-        }
+        self.variable("SLURM_GPU_BIND", super::binding::take_binding(headers)?);
         Ok(())
     }
 

@@ -17,6 +17,9 @@ use crate::jobs::checkpoints::restore;
 use crate::jobs::rounds::{meeting, sharing};
 use crate::jobs::{Jobs, LocalAttempt, containers};
 
+/// Slurm gives a job without a time limit an end that is a year ahead.
+const UNLIMITED_BATCH_S: u64 = 365 * 86_400;
+
 /// For a job in a container, this also loads its image.
 pub(crate) async fn order(jobs: &Arc<Jobs>, run: &LocalAttempt, env: JobVariables) -> Result<JobOrder, StartFailure> {
     let run = &match run.spec.options.resume_args.clone().filter(|_| env.contains_key(restore::RESTORED_VARIABLE)) {
@@ -37,6 +40,12 @@ fn on_host(jobs: &Jobs, run: &LocalAttempt, extra: BTreeMap<String, String>) -> 
     if let Some(grace_s) = spec.options.grace_s {
         // `torchrun` would kill its workers after 30 s.
         env.entry("TORCH_ELASTIC_SHUTDOWN_TIMEOUT".to_owned()).or_insert_with(|| grace_s.to_string());
+    }
+    if proto::model::sharing::is_batch(&spec.command) {
+        let start = crate::context::unix_ms() / 1_000;
+        let end = start.saturating_add(if spec.timeout_s == 0 { UNLIMITED_BATCH_S } else { spec.timeout_s });
+        let times = [("SLURM_JOB_START_TIME", start), ("SLURM_JOB_END_TIME", end)];
+        env.extend(times.map(|(name, seconds)| (name.to_owned(), seconds.to_string())));
     }
     if api::job::session::is_shell(&spec.command) {
         env.insert(exec::session::SHELL_KEY_VARIABLE.to_owned(), jobs.shell_key(run.attempt.job));

@@ -18,6 +18,8 @@ use local::home::Home;
 /// Batch scripts often set the variables that end with `_BIND`, which would replace ours.
 const MOUNT_VARIABLES: [&str; 2] = ["APPTAINER_MOUNT", "SINGULARITY_MOUNT"];
 
+const CARD_VARIABLES: [&str; 5] =
+    ["CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK"];
 /// `docker.sh` makes this file in the directory of its attempt.
 const DOCKER_MARK: &str = "tmp/.fnode-docker";
 
@@ -42,6 +44,11 @@ pub(super) fn add_variables(jobs: &Jobs, spec: &GroupSpec, user: Option<&User>, 
     };
     if !dir.contains([',', '"']) && !MOUNT_VARIABLES.iter().any(|name| env.contains_key(*name)) {
         env.extend(MOUNT_VARIABLES.map(|name| (name.to_owned(), format!("type=bind,src={dir},dst={dir}"))));
+    }
+    // With a clean environment, a container would otherwise see the cards of all jobs.
+    let cards = Vec::from_iter(CARD_VARIABLES.iter().filter_map(|name| Some((name, env.get(*name)?.clone()))));
+    for (name, value) in cards {
+        env.extend(["APPTAINERENV", "SINGULARITYENV"].map(|prefix| (format!("{prefix}_{name}"), value.clone())));
     }
     // fakeroot expects `chown` to fail in another way than it does in a user namespace.
     if is_fixed && *OWN_USER != 0 {

@@ -129,6 +129,9 @@ pub(crate) async fn restore_and_meet(
     env.retain(|name, _| {
         !(name.ends_with("_IFNAME") || name.starts_with("OMP_")) || !jobs.programs.variables.contains_key(name)
     });
+    if has_configured_interface(jobs, &run.spec) {
+        env.remove("NCCL_SOCKET_IFNAME");
+    }
     if !meeting.key.is_empty() {
         let path = temporary_dir(&run.context.home, run.attempt).join("engine.pem");
         let written = job_files::append_to(&path, LOG_MODE).and_then(|mut file| file.write_all(meeting.key.as_bytes()));
@@ -136,6 +139,16 @@ pub(crate) async fn restore_and_meet(
         env.insert("FNODE_ENGINE_KEY".to_owned(), path.display().to_string());
     }
     Ok(env)
+}
+
+/// Whether a configuration file of NCCL names the interface. A variable would overrule it. A container has other files.
+fn has_configured_interface(jobs: &Jobs, spec: &GroupSpec) -> bool {
+    let variable = |name: &str| jobs.programs.variables.get(name);
+    let own = variable("NCCL_CONF_FILE").cloned().or(variable("HOME").map(|home| format!("{home}/.nccl.conf")));
+    let paths = own.into_iter().chain(["/etc/nccl.conf".to_owned()]);
+    let mut texts = paths.filter_map(|path| job_files::read(&std::fs::canonicalize(path).ok()?).ok());
+    !proto::image::has_image(spec)
+        && texts.any(|text| text.split(|&byte| byte == b'\n').any(|line| line.starts_with(b"NCCL_SOCKET_IFNAME=")))
 }
 
 /// The command with the launcher of the Python package in front of it, if the job needs that.
