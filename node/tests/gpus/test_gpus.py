@@ -5,7 +5,6 @@ import json
 import os
 import subprocess
 import unittest
-from pathlib import Path
 
 import pytest
 
@@ -100,16 +99,12 @@ class Gpus(cases.Nodes):
     @pytest.mark.gate
     def test_tasks_and_the_containers_of_a_job_get_only_its_cards(self):
         self.cards(3)
-        tools, project = Path(self.path("tools")), Path(self.path("batch"))
-        for folder in tools, project:
-            folder.mkdir()
-        (tools / "docker").write_text('#!/bin/sh\necho "$@"\n')
-        (tools / "docker").chmod(0o755)
-        self.start(offers=3, PATH=f"{tools}:{os.environ['PATH']}", FNODE_CONTAINERS="off")
+        self.machine.program("docker", 'echo "$@"')
+        self.start(offers=3, FNODE_CONTAINERS="off")
         busy = self.submit("--gpus", "1", script="sleep 1000")
         until(lambda: self.job(busy)["state"] == "running")
-        (project / "job.sh").write_text(BATCH)
-        log = self.fnode("submit", "--follow", "--cpus", "0.2", str(project), "--sbatch", "job.sh")
+        self.write("batch/job.sh", BATCH)
+        log = self.fnode("submit", "--follow", "--cpus", "0.2", "batch", "--sbatch", "job.sh")
         expected = ["1 1", "2 2", "0:2", "1:1", "begins 1,2", "ends", "begins 1,2", "ends"]
         expected.append('run -it -e A --gpus "device=1,2" image --gpus all')
         self.assertEqual([line for line in log.splitlines() if not line.startswith(("fnode", "srun"))], expected)
