@@ -65,7 +65,7 @@ class Levers(cases.Nodes):
             "max_trials": trials,
             "parameters": {"x": list(range(trials))},
         }
-        self.write("sweep.json", json.dumps({**search, "command": ["sh", "-c", script]}))
+        self.write("sweep.json", json.dumps({**search, "command": ["sh", "-c", script, "${x}"]}))
         arguments = ("sweep", "start", "sweep.json", "--name", name, "--project", "p", "--cpus", "0.1", *options)
         return self.json(who, *arguments)["id"]
 

@@ -112,7 +112,7 @@ class Names(unittest.TestCase):
         ada, gates = self.ada, self.lab.shared
         script = f"n=$FNODE_ARRAY_INDEX; until [ -e {gates}/$n ]; do sleep 0.1; done; echo trial $n | tee model.txt\n"
         ada.write("p/run.sh", script + "python3 -c \"import foundations; foundations.log_metric('score', $n)\"")
-        definition = {"command": "sh run.sh", "max_trials": 1, "parameters": {"x": {"min": 1, "max": 99}}}
+        definition = {"command": "sh run.sh ${x}", "max_trials": 1, "parameters": {"x": {"min": 1, "max": 99}}}
         ada.write("p/s.yaml", json.dumps({**definition, "metric": {"name": "score", "goal": "maximize"}}))
         sweep = ada.json("sweep", "start", "s.yaml", "--name", "s", cwd="p")["id"]
         follower = self.after("s")
