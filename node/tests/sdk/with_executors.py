@@ -6,7 +6,6 @@ The name keeps the module from the Python that runs the other tests. `scripts/te
 import glob
 import json
 import os
-import re
 import subprocess
 import sys
 from unittest import mock
@@ -204,13 +203,10 @@ class Hydra(Lab):
         self.assertEqual((job["name"], job["cpu_milli"], job["retries"]), ("app", 500, 1))
         self.assertEqual((job["params"], job["metrics"]["objective"]["last"]), ({"model": "large", "rate": 4}, 0.25))
 
-    def test_overrides_may_interpolate_and_variables_that_stay_here_are_named(self):
+    def test_overrides_may_interpolate_the_variables_of_the_shell(self):
         with mock.patch.dict(os.environ, KEPT="1", RATE="4"):
-            done = self.multirun(
-                "rate='${oc.decode:${oc.env:RATE}}'", "+a='${oc.env:KEPT,0}_${rate}'", "+hydra.launcher.env=[RATE]"
-            )
+            done = self.multirun("rate='${oc.decode:${oc.env:RATE}}'", "+a='${oc.env:KEPT}_${rate}'")
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-        self.assertEqual(re.findall(r"do not get the variable (\w+)", done.stdout), ["KEPT"])
 
     def test_a_run_that_fails_fails_its_job_and_the_program_also_without_cloudpickle(self):
         done = self.multirun("rate=0,1", has_cloudpickle=False)

@@ -31,7 +31,7 @@ scenario('the best value is in the table, a job, a comparison, a model and a swe
   await see(/min\s+3.410*\s+at 1,000/);
 
   const { id } = await node.call('POST', '/sweeps', {
-    job: { project: 'demo', user: 'ada', command: ['sh', '-c', overfits], cpu_milli: 10 },
+    job: { project: 'demo', user: 'ada', command: ['sh', '-c', overfits, '${x}'], cpu_milli: 10 },
     definition: { metric: 'min:eval/loss', method: 'grid', parameters: { x: [1, 2] } },
   });
   await open(`/sweep/${id}`);

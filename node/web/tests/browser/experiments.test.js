@@ -14,7 +14,7 @@ mkdirSync(project);
 const write = (name, text) => writeFileSync(join(project, name), text);
 write(
   'train.sh',
-  'cp params.yaml model.pt; printf "step,auc\\n0,0.5\\n1,0.$(grep -o "[0-9]" params.yaml)\\n" > log.csv',
+  'cat params.yaml net.json > model.pt; printf "step,auc\\n0,0.5\\n1,0.$(grep -o "[0-9]" params.yaml)\\n" > log.csv',
 );
 write('fnode.toml', 'maximize = ["auc"]');
 const steps = {
@@ -73,7 +73,7 @@ scenario('a model is registered from the menu of its job', async () => {
   await press('Register a model');
   await confirm();
   await see('How it was made');
-  const { version } = await node.json('model', 'show', 'trees');
+  const { version } = await node.json('model', 'show', 'trees/trees');
   assert.deepEqual([version.job, version.files], [id, 1]);
 });
 

@@ -18,7 +18,7 @@ async function run(name, script, ...options) {
 await run('prepare', 'seq 1 300 > rows.txt');
 await node.run('dataset', 'add', 'rows', join(project, 'rows.txt'), '--project', basename(project));
 const base = await run('base', 'seq 2 300 > base.pt', '--env', 'RATE=0.1');
-const tune = await run('tune', 'seq 3 300 > tuned.pt', '--env', 'RATE=0.2', '--dataset', 'rows', '--cpus', '0.5');
+const tune = await run('tune', 'tac base.pt > tuned.pt', '--env', 'RATE=0.2', '--dataset', 'rows', '--cpus', '0.5');
 await node.run('model', 'add', 'tuned', join(project, 'tuned.pt'), '--project', basename(project));
 
 scenario('a comparison begins with what the jobs got, and has no old output as code', async () => {
@@ -36,7 +36,7 @@ scenario('a comparison begins with what the jobs got, and has no old output as c
 });
 
 scenario('a model that was added from a fetched file shows the jobs before it', async () => {
-  await open('/models/tuned');
+  await open('/models/project/tuned');
   await texts('.origin li > .row a', ['tune', 'prepare', 'base']);
   await see('rows@v1 from prepare');
   await see('base.pt from base');
@@ -59,4 +59,22 @@ scenario('the files of a job are its results, each once', async () => {
   await texts('.file-browser nav > p', ['Artifacts', 'Created or changed']);
   await texts('.file-browser nav .cut', ['both.txt', 'written.txt']);
   await texts('.file-browser nav [aria-current=true] .cut', ['both.txt']);
+});
+
+scenario('a retraction shows what has used the job, and can be undone', async () => {
+  const cleaning = await run('clean', 'seq 7 300 > clean.txt');
+  const fit = await run('fit', 'wc -l clean.txt');
+  await open(`/job/${cleaning}`);
+  await press('More actions');
+  await press('Retract');
+  await see('used clean.txt');
+  await confirm({ Reason: 'rows are missing' });
+  await see('This result was retracted: rows are missing');
+  assert.match((await node.job(fit)).retracted, /^rows are missing/);
+  await press('More actions');
+  await press('Undo the retraction');
+  await see('The reason was: rows are missing');
+  await confirm();
+  await see('Restored 2 jobs');
+  assert.ok(!(await node.job(fit)).retracted);
 });

@@ -42,7 +42,7 @@ scenario('lineage leads from a dataset to a model, whose aliases can be changed'
 });
 
 scenario('a model is deployed, tried, given a canary, rolled back and stopped', async () => {
-  await open('/models/bird-calls?version=v1');
+  await open('/models/bird-calls/bird-calls?version=v1');
   await press('Deploy v1');
   await confirm();
   await texts('.badge', ['Serving']);
@@ -52,7 +52,7 @@ scenario('a model is deployed, tried, given a canary, rolled back and stopped', 
   await press('curl');
   await see(`${(await service()).service.url}/predict`);
 
-  await open('/models/bird-calls');
+  await open('/models/bird-calls/bird-calls');
   await press('Deploy v2');
   await field('The new revision gets').selectOption('10');
   await confirm();

@@ -14,13 +14,14 @@ scenario('a sweep is found, followed and controlled, and a guest only reads it',
   // Trial 1 fails once, and trial 4 runs until it is stopped.
   const once = (number, action) => `[ $FNODE_TRIAL = ${number} ] && mkdir ${lab.directory}/${number} && ${action}`;
   const script = `${once(1, 'exit 1')}; ${once(4, 'sleep 3600')}; ${logCurve('loss', 2, '(i - 2) ^ 2 + 1 - s')}`;
+  const command = ['sh', '-c', `cat "$FNODE_PARAMS_FILE"; ${script}`];
   const parameters = {
     lr: { min: 1e-4, max: 1, log: true },
     kind: ['a', 'b'],
     depth: { min: 1, max: 9, when: 'kind == "a"' },
   };
   const { id } = await node.call('POST', '/sweeps', {
-    job: { project: 'demo', name: 'tuning', user: 'ada', command: ['sh', '-c', script], cpu_milli: 10 },
+    job: { project: 'demo', name: 'tuning', user: 'ada', command, cpu_milli: 10 },
     definition: {
       metric: { name: 'loss', goal: 'minimize' },
       max_trials: 5,
