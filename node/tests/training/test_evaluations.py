@@ -49,6 +49,7 @@ class Evaluations(NodesCase):
         self.begin("a")
         self.saved(10)
         until(lambda: sum(job["state"] == "running" for job in self.jobs()) == 2, "the first evaluation")
+        (first,) = {job["id"] for job in self.jobs()} - {self.training, self.last}
         self.saved(20)
         self.saved(30)
         self.open_gate("evaluate")
@@ -62,11 +63,13 @@ class Evaluations(NodesCase):
         rows = json.loads(self.ok("--json", "results", "max:acc"))["rows"]
         self.assertEqual([(row["jobs"], row["metrics"]["max:acc"]["mean"]) for row in rows], [([self.training], 40)])
 
-        self.ok("retract", "--job", self.last, "--why", "wrong split", "--yes")
-        self.scored(self.training, 10, 30)
+        self.ok("retract", "--job", first, "--why", "wrong split", "--yes")
+        self.scored(self.training, 30, 40)
         self.ok("retract", "--undo", "--why", "wrong split", "--yes")
         self.scored(self.training, 10, 30, 40)
-        until(lambda: all(job["state"] != "running" for job in self.jobs()), "the end of all evaluations")
+        until(
+            lambda: all(job["state"] in ("completed", "stopped") for job in self.jobs()), "the end of all evaluations"
+        )
         self.ok("job", "delete", self.last)
         self.scored(self.training)
 

@@ -114,7 +114,7 @@ class Comparison(BatchCase):
     def test_variables_files_and_exit_codes_agree(self):
         self.start("a")
         for name in "s0", "s1":
-            self.lab.start(name, "--cpus", "2", "--gpus", "0")
+            self.lab.start(name, "--cpus", "2", "--gpus", "0", "--label", "all=yes")
         self.lab.meet()
         self.ok("node", "drain", "a")
         missing, added = documented("only in Slurm"), documented("only here")

@@ -26,8 +26,8 @@ scenario('the best value is in the table, a job, a comparison, a model and a swe
   await field('Value of the curve').selectOption('min');
   await see('overfits has the best eval/loss: 3.41');
 
-  await node.run('model', 'add', 'net', 'model', '--from-job', first);
-  await open('/models/net');
+  await node.run('model', 'add', 'demo/net', 'model', '--from-job', first);
+  await open('/models/demo/net');
   await see(/min\s+3.410*\s+at 1,000/);
 
   const { id } = await node.call('POST', '/sweeps', {
