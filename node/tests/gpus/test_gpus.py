@@ -21,7 +21,9 @@ BATCH = """#!/bin/bash
 #SBATCH --gres=gpu:2 --ntasks-per-gpu=1 --overcommit
 srun sh -c 'echo $CUDA_VISIBLE_DEVICES $APPTAINERENV_CUDA_VISIBLE_DEVICES' | sort
 srun --gpu-bind=map_gpu:1,0 sh -c 'echo $SLURM_PROCID:$CUDA_VISIBLE_DEVICES' | sort
-for _ in 1 2; do srun -n1 --gpu-bind=none sh -c 'echo begins $CUDA_VISIBLE_DEVICES; echo ends' & done; wait
+srun -n1 --gpu-bind=none sh -c 'echo first $CUDA_VISIBLE_DEVICES; touch up; until [ -s next ]; do sleep 0.1; done' &
+until [ -e up ]; do sleep 0.1; done
+srun -n1 echo second > next 2>&1; wait; cut -c1-13 next
 docker run -it -e A --gpus all image --gpus all
 """
 # A Docker that works up to the creation of a job's container. It records the options of that call.
@@ -100,14 +102,14 @@ class Gpus(cases.Nodes):
     def test_tasks_and_the_containers_of_a_job_get_only_its_cards(self):
         self.cards(3)
         self.machine.program("docker", 'echo "$@"')
-        self.start(offers=3, FNODE_CONTAINERS="off")
+        self.start("--cpus", "2", offers=3, FNODE_CONTAINERS="off")
         busy = self.submit("--gpus", "1", script="sleep 1000")
         until(lambda: self.job(busy)["state"] == "running")
         self.write("batch/job.sh", BATCH)
-        log = self.fnode("submit", "--follow", "--cpus", "0.2", "batch", "--sbatch", "job.sh")
-        expected = ["1 1", "2 2", "0:2", "1:1", "begins 1,2", "ends", "begins 1,2", "ends"]
+        log = self.fnode("submit", "--follow", "--cpus", "1.5", "batch", "--sbatch", "job.sh")
+        expected = ["1 1", "2 2", "0:2", "1:1", "first 1,2", "srun: waiting", "second"]
         expected.append('run -it -e A --gpus "device=1,2" image --gpus all')
-        self.assertEqual([line for line in log.splitlines() if not line.startswith(("fnode", "srun"))], expected)
+        self.assertEqual([line for line in log.splitlines() if not line.startswith("fnode")], expected)
 
     def test_jobs_get_the_cards_that_they_ask_for(self):
         self.machine.nvidia("GPU-d", bus=1, model="L4")

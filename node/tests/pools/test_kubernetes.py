@@ -44,6 +44,7 @@ class Kubernetes(PoolCase):
         self.assertEqual(
             pod["containers"][0]["resources"]["limits"], {"cpu": "1", "memory": str(1536 << 20), "nvidia.com/gpu": "1"}
         )
+        self.assertEqual(pod["containers"][0]["resources"]["requests"], {"ephemeral-storage": "10Gi"})
         self.assertEqual((pod["activeDeadlineSeconds"], pod["terminationGracePeriodSeconds"]), (600 + 1800, 3600))
         self.assertNotIn(next(self.base.glob("data/pools/*/ticket")).read_text(), json.dumps(jobs))
         self.assertEqual(len(cluster.get("secrets", "-nml")["items"]), 1)

@@ -106,6 +106,10 @@ class Routes(Case):
         for path in ("/v2/models/other", "/v2/models/demo/stats", "/v2/models/demo/versions/8", "/v2/models/evaluate"):
             self.assertEqual((self.call(path)[0], list(self.call(path)[1])), (404, ["error"]))
 
+    def test_a_tensor_keeps_infinity(self):
+        _, body = self.call("/v2/models/demo/infer", {"inputs": [tensor("x", [1], "FP64", [float("-inf")])]})
+        self.assertEqual(body["outputs"][0]["data"], [float("-inf")])
+
     def test_a_function_has_a_configuration_for_triton(self):
         status, config = self.call("/v2/models/words/versions/7/config")
         self.assertEqual((status, config["name"], config["max_batch_size"]), (200, "words", 0))

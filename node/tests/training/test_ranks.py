@@ -45,6 +45,16 @@ sys.exit(1)
 
 
 class Rounds(RanksCase):
+    def test_no_variable_overrules_the_interface_in_the_configuration_of_nccl(self):
+        self.start("a")
+        file = self.lab.shared / "nccl.conf"
+        file.write_text("NCCL_SOCKET_IFNAME=fast0\n")
+        self.lab.start("b", "--gpus", "0", variables={"NCCL_CONF_FILE": str(file)})
+        self.lab.meet()
+        job = self.submit("echo $FNODE_NODE ${NCCL_SOCKET_IFNAME-unset}", "--nodes", "2", "--separate-directories")
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        self.assertEqual({self.ok("logs", job, "--rank", rank) for rank in "01"}, {"a =lo\n", "b unset\n"})
+
     def test_ranks_meet_and_are_one_job(self):
         self.start("a", "b")
         script = """echo "$RANK of $WORLD_SIZE on $NODE_RANK" > rank-$RANK.txt; echo $NODE_RANK > own; echo 1 > same
