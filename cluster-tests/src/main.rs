@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use cluster_tests::sim::coverage::Coverage;
-use cluster_tests::sim::week::{self, WeekChoice};
+use cluster_tests::sim::week::{self, LabChoice, WeekChoice};
 use cluster_tests::sim::{Failure, Large, Plan, Report, run, years};
 
 /// Run simulated clusters with the real core, one per seed
@@ -64,13 +64,22 @@ struct Args {
     /// With --week, let two of the six users share a quota
     #[arg(long, requires = "week")]
     quota: bool,
+    /// With --week, generate the lab from the seed, and play it with the plan alone
+    #[arg(long, requires = "week", conflicts_with = "quota")]
+    generated: bool,
+    /// With --generated, play it with whole cores
+    #[arg(long, requires = "generated")]
+    cores: bool,
+    /// With --week, instead check the policy of the plan in generated labs. One --seed that fails is shrunk
+    #[arg(long, requires = "week")]
+    policy: bool,
     /// With --week, instead compare the starts that the queue shows with the real ones
     #[arg(long, requires = "week")]
     shown: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I30`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I33`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -210,8 +219,14 @@ fn measure_weeks(args: &Args) -> ExitCode {
         };
         let played = if args.shown {
             week::shown_starts(seed).map(|jobs| println!("{}", serde_json::json!({ "seed": seed, "jobs": jobs })))
+        } else if args.policy && args.seeds.is_some() {
+            week::check_lab(seed, args.days)
+        } else if args.policy {
+            week::shrunk_lab(seed, args.days)
         } else {
-            week::week_with_report(WeekChoice { seed, days: args.days, has_quota: args.quota }, print).map(drop)
+            let generated = args.generated.then_some(LabChoice::Generated { has_cores: args.cores });
+            let lab = generated.unwrap_or(LabChoice::Fixed { has_quota: args.quota });
+            week::week_with_report(WeekChoice { seed, days: args.days, lab }, print).map(drop)
         };
         match played {
             Ok(()) => {}

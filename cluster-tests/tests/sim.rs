@@ -219,9 +219,17 @@ fn a_busy_lab_keeps_quotas_and_order_and_uses_its_gpus_like_a_central_scheduler(
         let has_quota = seed % 2 == 0;
         let command = format!("cargo run --bin sim -- --week --days {days} --seed {seed}");
         let command = if has_quota { command + " --quota" } else { command };
-        let played = week::week(week::WeekChoice { seed, days, has_quota });
+        let played = week::week(week::WeekChoice { seed, days, lab: week::LabChoice::Fixed { has_quota } });
         let [own, central] = played.unwrap_or_else(|it| panic!("{it}\nreproduce: {command}"));
         assert!(own.gpu_utilisation >= 0.95 * central.gpu_utilisation, "{own:?} beside {central:?}: {command}");
+    }
+}
+
+#[test]
+fn in_generated_labs_nothing_starves_usage_is_fair_and_no_gpu_idles() {
+    for seed in 0..if seeds().end == ALL_SEEDS { 300 } else { 20 } {
+        let command = format!("cargo run --bin sim -- --week --policy --seed {seed}");
+        week::check_lab(seed, 7).unwrap_or_else(|it| panic!("{it}\nshrink it: {command}"));
     }
 }
 
@@ -331,6 +339,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I20" | "once" => &["--overload", "--seeds", SEEDS_TO_FIND],
         "I21" | "I22" | "I23" | "I24" | "I25" => &["--long-work", "--seeds", SEEDS_TO_FIND],
         "I26" | "I27" | "I28" => &["--week", "--quota", "--days", "1", "--seeds", "0..5"],
+        "I31" => &["--week", "--policy", "--seeds", "0..100"],
         "I29" => &["--clocks", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
         "I17" => &["--rounds", "--seeds", SEEDS_TO_FIND],

@@ -115,6 +115,8 @@ pub enum InjectedBug {
     IgnorePriority = 55,
     /// I28: small jobs pass a large one that waits for their quota.
     NoQuotaTurn = 56,
+    /// I31: the room of a turn moves to the node that is expected to be free first.
+    MoveTurn = 73,
     /// I29: after a restart, the clock of the log begins at the time of the node's own last entry.
     RestartForgetsTime = 70,
     /// I29: takes the last entries of a snapshot's logs for its latest ones.
@@ -124,7 +126,7 @@ pub enum InjectedBug {
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 55] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 56] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -177,6 +179,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 55] = [
     (InjectedBug::QuotaPerCoordinator, "quota-per-coordinator", "I26"),
     (InjectedBug::IgnorePriority, "ignore-priority", "I27"),
     (InjectedBug::NoQuotaTurn, "no-quota-turn", "I28"),
+    (InjectedBug::MoveTurn, "move-turn", "I31"),
     (InjectedBug::RestartForgetsTime, "restart-forgets-time", "I29"),
     (InjectedBug::SnapshotHidesTime, "snapshot-hides-time", "I29"),
     (InjectedBug::ClockOrdersJobs, "clock-orders-jobs", "I29"),

@@ -101,15 +101,39 @@ class Calls(LoggerCase):
     def test_what_is_dropped_is_said_once(self):
         job = self.train("""
             import numpy, wandb
-            wandb.init(project="other", id="a", resume="must")
+            wandb.init(project="other", id="a")
             pixels = numpy.zeros((4, 4), "uint8")
             for step in range(3):
                 image = wandb.Image(pixels, caption=str(step), masks={"predicted": {"mask_data": pixels}})
                 wandb.log({"seg": image, "weights": wandb.Histogram([1, 2]), "plain": wandb.Image(pixels)})
         """)
         log = self.ok("logs", job)
-        words = "project=", "init(resume=", "Image without its captions and masks", "wandb.Histogram", "wandb.Image"
+        words = "project=", "Image without its captions and masks", "wandb.Histogram", "wandb.Image"
         self.assertEqual([log.count(word) for word in words], [1] * len(words), log)
+
+    def test_a_resumed_run_is_one_experiment(self):
+        first = self.train("""
+            import wandb
+            with wandb.init(id="to-resume", config={"lr": 0.1, "opt": {"name": "adam"}}) as run:
+                run.log({"loss": 2})
+                run.log({"loss": 1, "test_acc": 0.11})
+        """)
+        second = self.train("""
+            import wandb
+            try:
+                wandb.init(id="unknown", resume="must")
+                raise SystemExit("it has resumed nothing")
+            except wandb.errors.UsageError:
+                pass
+            with wandb.init(id="to-resume", resume="must") as run:
+                assert (run.resumed, run.step, run.summary["loss"]) == (True, 2, 1), dict(run.summary)
+                assert dict(run.config) == {"lr": 0.1, "opt": {"name": "adam"}}
+                run.log({"test_acc": 0.68})
+        """)
+        self.assertEqual(self.curves(second), {"test_acc": [(2, 0.68)]})
+        (row,) = json.loads(self.ok("jobs", "--json", "--params", "--where", "tag:wandb.id = to-resume"))["jobs"]
+        self.assertEqual(row["experiment"]["jobs"], [first, second])
+        self.assertEqual({name: it["last"] for name, it in row["metrics"].items()}, {"loss": 1, "test_acc": 0.68})
 
     def test_without_an_account(self):
         self.assertEqual(list(self.assert_everything(self.train(EVERYTHING)).rglob("*.wandb")), [])
@@ -138,6 +162,7 @@ class Calls(LoggerCase):
         self.assertEqual((len(ours), sum("raises" in line for line in ours)), (41, 4))
         for job in map(self.job, jobs):
             tags = {"a": "", "b": "", "group": "g", "job_type": "j", "wandb.name": "other"}
+            del job["tags"]["wandb.id"]
             self.assertEqual((job["name"], job["note"], job["tags"]), ("other", "more", tags))
             self.assertNotIn("not stored", self.ok("logs", job["id"]))
 

@@ -18,8 +18,8 @@ pub struct LiveGroup {
     pub jobs: BTreeMap<Member, JobRecord>,
     /// The results of finished jobs. A job with an outcome stays in `jobs` as long as one of its attempts is running.
     pub ended: Sparse<EndedMembers>,
-    /// When a job of this array or sweep has last started. 0 if none has, and for a single job.
-    pub last_start_unix_ms: u64,
+    /// Whether a job of this array or sweep has started. False for a single job.
+    pub has_begun: bool,
     /// The longest run of a completed job of this array or sweep, in milliseconds. 0 if none has completed.
     pub longest_run_ms: u64,
     /// It follows from the record.
@@ -32,8 +32,7 @@ impl LiveGroup {
     /// Updates the state of a job. For a finished job, only the result is kept.
     pub fn on_job(&mut self, member: Member, record: JobRecord) {
         if member != Member::Only {
-            let starts = record.attempts.values().filter_map(|attempt| attempt.began_unix_ms());
-            self.last_start_unix_ms = starts.fold(self.last_start_unix_ms, u64::max);
+            self.has_begun |= record.attempts.values().any(|it| it.began_unix_ms().is_some_and(|at| at > 0));
             let ends = record.attempts.values().filter_map(|attempt| attempt.finished.as_deref());
             let completed = ends.filter(|end| end.started_unix_ms > 0 && end.ending.state() == JobState::Completed);
             let runs = completed.map(|end| end.ended_unix_ms.saturating_sub(end.started_unix_ms));

@@ -19,3 +19,4 @@ pub mod round_message;
 pub mod stops;
 pub mod temporary_message;
 pub mod ticket;
+pub mod turns;

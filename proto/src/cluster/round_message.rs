@@ -34,8 +34,8 @@ pub struct RoomClaim {
     pub job: JobId,
     /// Epoch of the coordinator.
     pub epoch: u32,
-    /// Since when the job counts as waiting, in milliseconds since 1970. All workers serve the oldest claim first. It is
-    /// the largest number if the job is not senior, and the shares then decide.
+    /// When its turn began, in milliseconds since 1970. It is the largest number if the job holds none, and the shares
+    /// then decide.
     pub since_unix_ms: u64,
     pub user: String,
     /// What the job needs on each node.

@@ -7,11 +7,17 @@ const TELLING_BYTES: u64 = 64;
 /// An empty file begins every version. It counts only if its name says that it has rows.
 const OF_ROWS: [&str; 5] = [".csv", ".tsv", ".jsonl", ".ndjson", ".log"];
 
+/// Whether a job that has created this file may have meant to append to it.
+#[must_use]
+pub fn is_named_like_table(path: &str) -> bool {
+    OF_ROWS.iter().any(|end| path.ends_with(end))
+}
+
 /// Whether a file was appended to, if it begins with the submitted one. That has `size` bytes, and ends with `last`.
 #[must_use]
 pub fn shows_appending(path: &str, size: u64, last: Option<u8>) -> bool {
     match last {
-        None => OF_ROWS.iter().any(|end| path.ends_with(end)),
+        None => is_named_like_table(path),
         Some(last) => last == b'\n' || size >= TELLING_BYTES,
     }
 }

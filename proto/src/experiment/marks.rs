@@ -1,4 +1,5 @@
 //! What users have declared about results: the goals of metrics, and retractions. Both are tags that only nodes write.
+//! A script declares which run it resumes.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,9 @@ use crate::text::matches_glob;
 
 const GOALS_TAG: &str = "fnode=goals";
 const RETRACTED_TAG: &str = "fnode=retracted";
+/// The Python package sets these two: the id of a run of W&B, and the job that had this run before.
+const WANDB_ID_TAG: &str = "wandb.id";
+const WANDB_RESUMES_TAG: &str = "wandb.resumes";
 
 /// By the name of a metric, or by a glob: 1 if high values are better, and -1 for low ones.
 pub type MetricGoals = BTreeMap<String, i8>;
@@ -63,6 +67,18 @@ impl Marks {
 }
 
 impl GroupRecord {
+    /// The job that this one continues, from a checkpoint or as the same run of W&B.
+    #[must_use]
+    pub fn resumed_job(&self) -> Option<JobId> {
+        let by_run = || self.marks.tags.get(WANDB_RESUMES_TAG)?.1.as_ref()?.parse().ok();
+        self.submitted.as_ref()?.spec.options.resume.as_ref().map(|resume| resume.job).or_else(by_run)
+    }
+
+    #[must_use]
+    pub fn has_wandb_run(&self) -> bool {
+        self.marks.tags.contains_key(WANDB_ID_TAG)
+    }
+
     /// Those of the project's file and of a sweep's objective, at the submission.
     #[must_use]
     pub fn goals(&self) -> MetricGoals {

@@ -6,7 +6,6 @@
 
 mod booking;
 pub mod hours;
-mod last_turns;
 mod past_usage;
 mod queue_settings;
 mod quota;
@@ -24,7 +23,6 @@ use crate::model::blob::ContentId;
 
 pub use booking::REPLICA_LEAD;
 pub use booking::{BOOKING_LEAD, BookedFor, Booking};
-pub use last_turns::LastTurns;
 pub use past_usage::PastUsage;
 pub use queue_settings::QueueSettings;
 pub use quota::cost;
@@ -87,8 +85,6 @@ pub enum Key<'a> {
     QueueSettings,
     /// What the groups of the node with this id have used.
     Usage(&'a str),
-    /// The last turns in the queue of the user with this hash.
-    Turns(&'a str),
 }
 
 impl<'a> Key<'a> {
@@ -104,7 +100,6 @@ impl<'a> Key<'a> {
             Self::Booking(name) => format!("booking/{name}"),
             Self::QueueSettings => "settings/queue".to_owned(),
             Self::Usage(node) => format!("usage/{node}"),
-            Self::Turns(user) => format!("turns/{user}"),
         }
     }
 
@@ -120,7 +115,6 @@ impl<'a> Key<'a> {
             "booking" => Some(Self::Booking(rest)),
             "settings" if rest == "queue" => Some(Self::QueueSettings),
             "usage" => Some(Self::Usage(rest)),
-            "turns" => Some(Self::Turns(rest)),
             _ => None,
         }
     }
@@ -145,8 +139,6 @@ pub struct Policy {
     /// By the id of the node, and their sum.
     pub usage_by_node: BTreeMap<String, PastUsage>,
     pub usage: PastUsage,
-    /// By the hash of the user.
-    pub turns: BTreeMap<String, LastTurns>,
     /// By the id of the cluster. The core does not know which of them is its own.
     pub founders: BTreeMap<String, String>,
 }
@@ -187,7 +179,6 @@ impl Policy {
                 set(&mut self.usage_by_node, node, text);
                 self.usage = PastUsage::sum(self.usage_by_node.values(), self.queue.half_life());
             }
-            Some(Key::Turns(user)) => set(&mut self.turns, user, text),
             Some(Key::Founder(cluster)) => set(&mut self.founders, cluster, text),
             None => {}
         }

@@ -8,9 +8,7 @@
 //! It knows bookings in advance, and prefers a booked machine for its holder. A job that no open machine can run keeps
 //! nothing. It leaves preemptible jobs out, as if they gave way in no time, and a restart costs it no turn.
 
-use super::lab::{
-    Closure, ClosureKind, DAY_MINUTES, MACHINES, QUOTA_GPUS, USERS, WeekGroup, WeekTrace, minutes_of_job,
-};
+use super::lab::{Closure, ClosureKind, DAY_MINUTES, Machine, QUOTA_GPUS, WeekGroup, WeekTrace, minutes_of_job};
 
 const HALF_LIFE_MINUTES: f64 = 72.0 * 60.0;
 const CPUS_PER_FREE_GPU: u32 = 4;
@@ -26,19 +24,20 @@ struct RunningJob {
 }
 
 /// The free GPUs and CPUs of each machine.
-type FreeRoom = [(u32, u32); MACHINES.len()];
+type FreeRoom = Vec<(u32, u32)>;
 
 /// Machines, and the time until which other jobs may use them.
 type ReservedMachines = (Vec<usize>, u64);
 
 pub(crate) struct CentralScheduler<'a> {
+    machines: &'a [Machine],
     trace: &'a [WeekGroup],
     closures: &'a [Closure],
     /// The number of started jobs of each group.
     started: Vec<u32>,
     running: Vec<RunningJob>,
     /// The average usage of each user.
-    past: [f64; USERS],
+    past: Vec<f64>,
     reserved_for: Option<usize>,
     first_under_quota: Option<usize>,
 }
@@ -47,32 +46,38 @@ fn cost(group: &WeekGroup) -> f64 {
     f64::from((8 * group.gpus + group.cpus) * group.nodes)
 }
 
-/// Enough equal machines with room for a job of `group`, those with the fewest free GPUs first.
-fn machines_for(group: &WeekGroup, room: &FreeRoom, is_allowed: impl Fn(usize) -> bool) -> Option<Vec<usize>> {
-    let fits = |&machine: &usize| {
-        let (gpus, cpus) = room[machine];
-        let kept = if group.gpus == 0 { gpus * CPUS_PER_FREE_GPU } else { 0 };
-        gpus >= group.gpus && cpus >= group.cpus + kept && is_allowed(machine)
-    };
-    let mut fitting: Vec<usize> = (0..MACHINES.len()).filter(fits).collect();
-    fitting.sort_by_key(|&machine| room[machine].0);
-    fitting.iter().find_map(|&first| {
-        let equal = fitting.iter().copied().filter(|&it| MACHINES[it].kind == MACHINES[first].kind);
-        Some(Vec::from_iter(equal.take(group.nodes as usize))).filter(|it| it.len() == group.nodes as usize)
-    })
-}
-
 impl<'a> CentralScheduler<'a> {
-    pub(crate) fn new(WeekTrace { groups, closures }: &'a WeekTrace) -> Self {
+    pub(crate) fn new(WeekTrace { machines, users, groups, closures }: &'a WeekTrace) -> Self {
         Self {
+            machines,
             trace: groups,
             closures,
             started: vec![0; groups.len()],
             running: Vec::new(),
-            past: [0.0; USERS],
+            past: vec![0.0; *users],
             reserved_for: None,
             first_under_quota: None,
         }
+    }
+
+    /// Enough equal machines with room for a job of `group`, those with the fewest free GPUs first.
+    fn machines_for(
+        &self,
+        group: &WeekGroup,
+        room: &FreeRoom,
+        is_allowed: impl Fn(usize) -> bool,
+    ) -> Option<Vec<usize>> {
+        let fits = |&machine: &usize| {
+            let (gpus, cpus) = room[machine];
+            let kept = if group.gpus == 0 { gpus * CPUS_PER_FREE_GPU } else { 0 };
+            gpus >= group.gpus && cpus >= group.cpus + kept && is_allowed(machine)
+        };
+        let mut fitting: Vec<usize> = (0..self.machines.len()).filter(fits).collect();
+        fitting.sort_by_key(|&machine| room[machine].0);
+        fitting.iter().find_map(|&first| {
+            let equal = fitting.iter().copied().filter(|&it| self.machines[it].kind == self.machines[first].kind);
+            Some(Vec::from_iter(equal.take(group.nodes as usize))).filter(|it| it.len() == group.nodes as usize)
+        })
     }
 
     /// Whether a job of `group` may start on `machine` in the minute `start`, by what is known `now`.
@@ -101,7 +106,7 @@ impl<'a> CentralScheduler<'a> {
     /// Whether `group` would start within a month, if the services stayed and nothing else ran.
     fn can_start(&self, group: &WeekGroup, now: u64) -> bool {
         let room = self.room(|job| self.trace[job.group].is_service());
-        machines_for(group, &room, |machine| self.is_open(machine, group, now, now + 30 * DAY_MINUTES)).is_some()
+        self.machines_for(group, &room, |machine| self.is_open(machine, group, now, now + 30 * DAY_MINUTES)).is_some()
     }
 
     /// Plays one minute. Returns the group and the index of each job that it has started.
@@ -109,7 +114,7 @@ impl<'a> CentralScheduler<'a> {
         self.running.retain(|job| now < job.end);
         let started = std::iter::from_fn(|| self.start_one(now)).collect();
         let kept = 0.5_f64.powf(1.0 / HALF_LIFE_MINUTES);
-        self.past = std::array::from_fn(|user| self.past[user] * kept + self.usage(user) * (1.0 - kept));
+        self.past = (0..self.past.len()).map(|user| self.past[user] * kept + self.usage(user) * (1.0 - kept)).collect();
         started
     }
 
@@ -123,7 +128,7 @@ impl<'a> CentralScheduler<'a> {
     }
 
     fn room(&self, stays: impl Fn(&RunningJob) -> bool) -> FreeRoom {
-        let mut room = MACHINES.map(|machine| (machine.gpus, machine.cpus));
+        let mut room = Vec::from_iter(self.machines.iter().map(|machine| (machine.gpus, machine.cpus)));
         for job in self.running.iter().filter(|job| stays(job)) {
             for &machine in &job.machines {
                 room[machine].0 -= self.trace[job.group].gpus;
@@ -138,7 +143,7 @@ impl<'a> CentralScheduler<'a> {
             let (running, past) = (self.usage(user), self.past[user]);
             ((running + past.min(3.0 * running) + past / 1_024.0) * 1_000.0) as u64
         };
-        let shares: [u64; USERS] = std::array::from_fn(share);
+        let shares = Vec::from_iter((0..self.past.len()).map(share));
         let submitted = 0..self.trace.partition_point(|group| group.at <= now);
         let waits = |&at: &usize| {
             let group = &self.trace[at];
@@ -177,7 +182,7 @@ impl<'a> CentralScheduler<'a> {
         ends.sort_unstable();
         ends.into_iter().find_map(|end| {
             let is_open = |machine| self.is_open(machine, group, now, end);
-            let machines = machines_for(group, &self.room(|job| expected_end(job) > end), is_open)?;
+            let machines = self.machines_for(group, &self.room(|job| expected_end(job) > end), is_open)?;
             let in_the_way = |job: &&RunningJob| job.machines.iter().any(|it| machines.contains(it));
             let mut ending = self.running.iter().filter(in_the_way).filter(|job| expected_end(job) <= end);
             let is_bound = ending.all(|job| self.trace[job.group].timeout > 0);
@@ -205,7 +210,7 @@ impl<'a> CentralScheduler<'a> {
         };
         let in_the_way = machines.iter().map(|machine| {
             let there = staying(*until).filter(|(job, _)| job.machines.contains(machine));
-            (there.map(|(_, group)| group.gpus).sum::<u32>() + first.gpus).saturating_sub(MACHINES[*machine].gpus)
+            (there.map(|(_, group)| group.gpus).sum::<u32>() + first.gpus).saturating_sub(self.machines[*machine].gpus)
         });
         (*until, left.saturating_sub(used_at(*until) - in_the_way.sum::<u32>()))
     }
@@ -238,8 +243,9 @@ impl<'a> CentralScheduler<'a> {
                 });
                 is_unreserved && self.is_open(machine, group, now, now)
             };
-            let booked = machines_for(group, &room, |it| is_allowed(it) && self.is_booked_for(it, group, now));
-            if let Some(machines) = booked.or_else(|| machines_for(group, &room, is_allowed)).filter(|_| has_quota_room)
+            let booked = self.machines_for(group, &room, |it| is_allowed(it) && self.is_booked_for(it, group, now));
+            if let Some(machines) =
+                booked.or_else(|| self.machines_for(group, &room, is_allowed)).filter(|_| has_quota_room)
             {
                 let index = self.started[at];
                 self.started[at] += 1;

@@ -12,7 +12,7 @@ use rand::RngExt as _;
 use rules::effects::core_io::Input;
 use rules::scheduling::queue::{QueueInputs, QueueScan, QueuedGroup, queue};
 
-use super::lab::{Closure, ClosureKind, DAY_MINUTES, MACHINES, QUOTA_GPUS, USERS, WeekGroup, WeekTrace};
+use super::lab::{Closure, ClosureKind, DAY_MINUTES, Machine, QUOTA_GPUS, WeekGroup, WeekTrace};
 use super::{JobStarts, i26_queue};
 use crate::sim::invariants::Violation;
 use crate::sim::plan::Plan;
@@ -36,7 +36,7 @@ pub(super) struct CoreLab<'a> {
     pub(super) most_free: Vec<u32>,
 }
 
-fn spec(group: &WeekGroup) -> GroupSpec {
+pub(super) fn spec(group: &WeekGroup) -> GroupSpec {
     let command = Behaviour { length_ms: group.minutes * 1_000, fails_percent: 0 }.command();
     let project = if group.has_quota { "paper" } else { "lab" };
     let mut spec = GroupSpec::new(format!("user{}", group.user), project, command);
@@ -58,22 +58,25 @@ fn spec(group: &WeekGroup) -> GroupSpec {
     spec
 }
 
+/// A job of the trace takes the same time on every GPU, so no model must rank above another.
+pub(super) fn gpus_of(index: usize, machine: &Machine) -> Vec<Gpu> {
+    let (name, memory) = (format!("GPU of kind {}", machine.kind), ByteSize(80 << 30));
+    let uuid = |number| format!("GPU-{index}-{number}");
+    let gpu = |number| Gpu { uuid: uuid(number), name: name.clone(), memory, memory_free: memory, ..Gpu::default() };
+    (0..machine.gpus).map(gpu).collect()
+}
+
 impl<'a> CoreLab<'a> {
     pub(super) fn start(seed: u64, trace: &'a WeekTrace) -> Result<Self, Violation> {
-        let hosts = MACHINES.len();
+        let hosts = trace.machines.len();
         let late = trace.closures.iter().find(|it| it.kind == ClosureKind::NotJoined);
         let late = late.map(|it| (it.machine, BEGIN_US + it.until * MINUTE_US - MINUTE_US / 2));
         let plan = Plan { hosts, contention: true, week: true, ..Plan::churn(hosts).without_faults() };
         let mut world =
             World::new(Plan { seed, late, latency_us: 100..500, sync_us: 100..1_000, skew_ms: 0, ..plan }, 0);
-        for (index, (host, machine)) in world.hosts.iter_mut().zip(MACHINES).enumerate() {
-            // A job of the trace takes the same time on every GPU, so no model must rank above another.
-            let (name, memory) = (format!("GPU of kind {}", machine.kind), ByteSize(80 << 30));
-            let uuid = |number| format!("GPU-{index}-{number}");
-            let gpu =
-                |number| Gpu { uuid: uuid(number), name: name.clone(), memory, memory_free: memory, ..Gpu::default() };
+        for (index, (host, machine)) in world.hosts.iter_mut().zip(&trace.machines).enumerate() {
             host.capacity.cpu_milli = machine.cpus * 1_000;
-            host.capacity.gpus = (0..machine.gpus).map(gpu).collect();
+            host.capacity.gpus = gpus_of(index, machine);
         }
         world.start_hosts();
         world.run_until(BEGIN_US / 2)?;
@@ -86,7 +89,8 @@ impl<'a> CoreLab<'a> {
 
     /// The machine of `user`, or the next one while its daemon restarts.
     fn desk(&self, user: usize) -> usize {
-        let mut desks = (0..USERS).map(|offset| (user + offset) % USERS);
+        let count = self.trace.users.min(self.trace.machines.len());
+        let mut desks = (0..count).map(|offset| (user + offset) % count);
         desks.find(|&host| self.world.hosts[host].daemon.is_some()).unwrap_or(user)
     }
 
@@ -120,7 +124,7 @@ impl<'a> CoreLab<'a> {
             self.write(trace.groups[number].user, Event::StopRequested { job: JobId::only(self.ids[number]) })?;
         }
         self.world.run_until(BEGIN_US + now * MINUTE_US + MINUTE_US / 2)?;
-        self.most_free.push((0..MACHINES.len()).map(|machine| self.free_gpus(machine)).max().unwrap_or(0));
+        self.most_free.push((0..trace.machines.len()).map(|machine| self.free_gpus(machine)).max().unwrap_or(0));
         self.read_processes(now, starts)
     }
 
@@ -146,7 +150,7 @@ impl<'a> CoreLab<'a> {
         let processes = self.world.hosts[machine].runner.processes.values();
         let running = processes.filter(|process| matches!(process.phase, Phase::Running { .. }));
         let used: usize = running.map(|process| process.run.reservation.gpus.len()).sum();
-        MACHINES[machine].gpus.saturating_sub(used as u32)
+        self.trace.machines[machine].gpus.saturating_sub(used as u32)
     }
 
     fn read_processes(&self, now: u64, starts: &mut JobStarts) -> Result<(), Violation> {

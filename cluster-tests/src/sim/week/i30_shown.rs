@@ -33,7 +33,7 @@ pub(super) fn read_bounds(lab: &CoreLab, now: u64) -> impl Iterator<Item = Shown
 }
 
 /// Returns the number of bounds that were checked. A bound assumes that no node is drained or booked, and that its user
-/// submits nothing else.
+/// gives no other job a higher priority.
 pub(super) fn check_bounds(trace: &WeekTrace, bounds: &[ShownBound], starts: &JobStarts) -> Result<usize, Violation> {
     let mut checked = 0;
     for &ShownBound { group: number, shown_at, start_by } in bounds {
@@ -42,9 +42,8 @@ pub(super) fn check_bounds(trace: &WeekTrace, bounds: &[ShownBound], starts: &Jo
         let closures =
             trace.closures.iter().filter(|it| !matches!(it.kind, ClosureKind::Restart | ClosureKind::NotJoined));
         let mut own = trace.groups[number + 1..].iter().filter(|other| other.user == group.user);
-        let is_overdue = group.jobs == 1 && group.at + 120 <= shown_at;
         let is_void = closures.clone().any(|closure| period.contains(&closure.announced))
-            || own.any(|other| period.contains(&other.at) && (!is_overdue || other.priority > group.priority))
+            || own.any(|other| period.contains(&other.at) && other.priority > group.priority)
             || group.cancelled_at <= *period.end()
             || starts.values().all(|last| last < period.end());
         if is_void {
@@ -63,7 +62,7 @@ pub(super) fn check_bounds(trace: &WeekTrace, bounds: &[ShownBound], starts: &Jo
 fn steady_trace(seed: u64) -> WeekTrace {
     let rng = &mut StdRng::seed_from_u64(seed);
     let usual = lab::trace(seed, 7 * lab::DAY_MINUTES, seed.is_multiple_of(2));
-    let single = usual.groups.into_iter().filter(|it| it.jobs == 1 && it.is_awaited() && !it.is_service());
+    let single = usual.groups.iter().copied().filter(|it| it.jobs == 1 && it.is_awaited() && !it.is_service());
     let mut groups = Vec::from_iter(single.take(SHOWN_JOBS));
     for (number, group) in (0..).zip(&mut groups) {
         // The grace period is one further minute.
@@ -74,7 +73,7 @@ fn steady_trace(seed: u64) -> WeekTrace {
     let maintenance =
         lab::Closure { machine: 2, kind: ClosureKind::Maintenance, announced: 1, from, until: from + 240 };
     let restart = lab::Closure { machine: 0, kind: ClosureKind::Restart, announced: from, from, until: from + 2 };
-    WeekTrace { groups, closures: vec![maintenance, restart] }
+    WeekTrace { groups, closures: vec![maintenance, restart], ..usual }
 }
 
 /// Compares the starts that the queue shows with those of the processes. Returns the number of jobs that have waited.

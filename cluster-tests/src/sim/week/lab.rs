@@ -4,14 +4,14 @@
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-pub(crate) const USERS: usize = 6;
+const USERS: usize = 6;
 pub(crate) const DAY_MINUTES: u64 = 24 * 60;
 /// In a week with a quota, the last two users work in one project, whose quota is this number of GPUs.
 pub(crate) const QUOTA_GPUS: u32 = 14;
 /// Users ask for this part of all GPU hours.
 const LOAD: f64 = 1.0;
 /// Longer than any simulation.
-const SERVICE_MINUTES: u64 = 1_000_000;
+pub(super) const SERVICE_MINUTES: u64 = 1_000_000;
 /// Users cancel this part of their submissions, within a day.
 const CANCELLED_SHARE: f64 = 0.12;
 /// This machine joins on the second day.
@@ -27,7 +27,7 @@ pub(crate) struct Machine {
     pub(crate) cpus: u32,
 }
 
-pub(crate) const MACHINES: [Machine; 9] = {
+const MACHINES: [Machine; 9] = {
     let large = Machine { gpus: 8, kind: 'A', cpus: 64 };
     let medium = Machine { gpus: 4, kind: 'B', cpus: 32 };
     let small = Machine { gpus: 2, kind: 'C', cpus: 16 };
@@ -51,6 +51,8 @@ pub(crate) struct WeekGroup {
     pub(crate) timeout: u64,
     pub(crate) has_quota: bool,
     pub(crate) is_preemptible: bool,
+    /// Whether the lab has enough equal machines of its size.
+    pub(crate) can_run: bool,
     /// `u64::MAX` if nobody cancels it.
     pub(crate) cancelled_at: u64,
 }
@@ -77,19 +79,16 @@ pub(crate) struct Closure {
 }
 
 pub(crate) struct WeekTrace {
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) users: usize,
     pub(crate) groups: Vec<WeekGroup>,
     pub(crate) closures: Vec<Closure>,
 }
 
 impl WeekGroup {
-    /// Whether the lab has enough machines of its size.
-    pub(crate) fn can_run(&self) -> bool {
-        MACHINES.iter().filter(|machine| machine.gpus >= self.gpus).count() >= self.nodes as usize
-    }
-
     /// Whether its wait counts: it needs room of its own, and its user waits until it has run.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.can_run() && !self.is_preemptible && self.cancelled_at == u64::MAX
+        self.can_run && !self.is_preemptible && self.cancelled_at == u64::MAX
     }
 
     pub(crate) fn all_gpus(&self) -> u32 {
@@ -106,7 +105,7 @@ pub(crate) fn minutes_of_job(longest: u64, index: u32) -> u64 {
     longest - longest * (u64::from(index) * 37 % 50) / 100
 }
 
-const ONE_GPU: WeekGroup = WeekGroup {
+pub(super) const ONE_GPU: WeekGroup = WeekGroup {
     at: 0,
     user: 0,
     jobs: 1,
@@ -118,6 +117,7 @@ const ONE_GPU: WeekGroup = WeekGroup {
     timeout: 0,
     has_quota: false,
     is_preemptible: false,
+    can_run: true,
     cancelled_at: u64::MAX,
 };
 
@@ -168,22 +168,40 @@ fn first_hours() -> [WeekGroup; 5] {
 /// The GPU time that a group would use on an empty lab.
 fn gpu_minutes(group: &WeekGroup) -> u64 {
     let of_job = |index| minutes_of_job(group.minutes, index).min(group.cancelled_at - group.at);
-    let counts = group.can_run() && !group.is_preemptible;
+    let counts = group.can_run && !group.is_preemptible;
     if counts { u64::from(group.all_gpus()) * (0..group.jobs).map(of_job).sum::<u64>() } else { 0 }
+}
+
+/// Random submissions in a period, which ask for `wanted_gpus` on average.
+pub(super) fn submissions(
+    (begin, end): (u64, u64),
+    wanted_gpus: f64,
+    machines: &[Machine],
+    rng: &mut StdRng,
+    any_group: impl Fn(u64, &mut StdRng) -> WeekGroup,
+) -> Vec<WeekGroup> {
+    let next = |at: u64, rng: &mut StdRng| {
+        let group = any_group(at, rng);
+        let equal = |first: &Machine| machines.iter().filter(|it| it.kind == first.kind).count();
+        let can_run = machines.iter().any(|it| it.gpus >= group.gpus && equal(it) >= group.nodes as usize);
+        WeekGroup { can_run, ..group }
+    };
+    let mean_work = (0..10_000).map(|_| gpu_minutes(&next(0, rng))).sum::<u64>() as f64 / 10_000.0;
+    let (mut groups, mut at) = (Vec::new(), begin as f64);
+    while at < end as f64 {
+        groups.push(next(at as u64, rng));
+        at -= mean_work / wanted_gpus * rng.random_range(f64::EPSILON..1.0).ln();
+    }
+    groups
 }
 
 /// Two services, and the submissions before the minute `end`.
 fn groups(end: u64, rng: &mut StdRng) -> Vec<WeekGroup> {
-    let mean_work = (0..10_000).map(|_| gpu_minutes(&any_group(0, rng))).sum::<u64>() as f64 / 10_000.0;
-    let mean_pause = mean_work / (LOAD * f64::from(MACHINES.iter().map(|it| it.gpus).sum::<u32>() - 2));
+    let wanted_gpus = LOAD * f64::from(MACHINES.iter().map(|it| it.gpus).sum::<u32>() - 2);
     let service = WeekGroup { minutes: SERVICE_MINUTES, ..ONE_GPU };
     let mut groups = vec![service, WeekGroup { at: 1, user: 1, ..service }];
     groups.extend(first_hours());
-    let mut at = 10.0;
-    while at < end as f64 {
-        groups.push(any_group(at as u64, rng));
-        at -= mean_pause * rng.random_range(f64::EPSILON..1.0).ln();
-    }
+    groups.extend(submissions((10, end), wanted_gpus, &MACHINES, rng, any_group));
     groups
 }
 
@@ -218,5 +236,5 @@ pub(crate) fn trace(seed: u64, end: u64, has_quota: bool) -> WeekTrace {
     for group in &mut groups {
         group.has_quota = has_quota && group.user >= USERS - 2;
     }
-    WeekTrace { groups, closures }
+    WeekTrace { machines: MACHINES.into(), users: USERS, groups, closures }
 }

@@ -5,9 +5,13 @@
 
 mod central;
 mod cores;
+mod generated;
 mod i26_queue;
 mod i30_shown;
+mod i31_turns;
 pub(crate) mod lab;
+mod labs;
+mod planned;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +19,8 @@ use super::invariants::Violation;
 use central::CentralScheduler;
 use cores::CoreLab;
 pub use i30_shown::shown_starts;
-use lab::{ClosureKind, DAY_MINUTES, MACHINES, WeekGroup, WeekTrace, minutes_of_job};
+use lab::{ClosureKind, DAY_MINUTES, WeekGroup, WeekTrace, minutes_of_job};
+pub use labs::{check_lab, shrunk_lab};
 
 /// A job is large from this number of GPUs on.
 const LARGE_GPUS: u32 = 4;
@@ -34,8 +39,15 @@ type JobStarts = BTreeMap<(usize, u32), u64>;
 pub struct WeekChoice {
     pub seed: u64,
     pub days: u64,
-    /// Whether two of the six users share a quota.
-    pub has_quota: bool,
+    pub lab: LabChoice,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LabChoice {
+    /// The lab of `lab.rs`. With a quota, two of its six users share one.
+    Fixed { has_quota: bool },
+    /// That of `generated.rs`. Without cores, the plan alone plays it.
+    Generated { has_cores: bool },
 }
 
 /// The result for one scheduler. Waits count only for jobs that can run, and that nobody cancels.
@@ -80,13 +92,14 @@ fn awaited(groups: &[WeekGroup], end: u64) -> impl Iterator<Item = (usize, &Week
     groups.iter().enumerate().filter(move |(_, group)| group.at < end && group.is_awaited())
 }
 
-fn measure(groups: &[WeekGroup], end: u64, starts: &JobStarts, most_free: &[u32]) -> WeekResult {
+fn measure(trace: &WeekTrace, end: u64, starts: &JobStarts, most_free: &[u32]) -> WeekResult {
+    let groups = &trace.groups;
     let gpu_minutes = |(&(number, index), &start): (&(usize, u32), &u64)| {
         let group = &groups[number];
         let left = end.min(group.cancelled_at).saturating_sub(start);
         u64::from(group.all_gpus()) * minutes_of_job(group.minutes, index).min(left)
     };
-    let offered = end * u64::from(MACHINES.iter().map(|it| it.gpus).sum::<u32>());
+    let offered = end * u64::from(trace.machines.iter().map(|it| it.gpus).sum::<u32>());
     let last_wait = |(number, group): (usize, &WeekGroup)| {
         let last = (0..group.jobs).map(|index| i26_queue::start_of(starts, (number, index), end)).max();
         (last.unwrap_or(group.at) - group.at) as f64 / 60.0
@@ -136,7 +149,10 @@ pub fn week(choice: WeekChoice) -> Result<[WeekResult; 2], Violation> {
 /// The first violation of an invariant.
 pub fn week_with_report(choice: WeekChoice, report: impl Fn(&[WeekResult; 2])) -> Result<[WeekResult; 2], Violation> {
     let end = choice.days * DAY_MINUTES;
-    let trace = lab::trace(choice.seed, end + i26_queue::WAIT_MAX_MINUTES, choice.has_quota);
+    let trace = match choice.lab {
+        LabChoice::Fixed { has_quota } => lab::trace(choice.seed, end + i26_queue::WAIT_MAX_MINUTES, has_quota),
+        LabChoice::Generated { .. } => generated::trace(choice.seed, end + i26_queue::WAIT_MAX_MINUTES),
+    };
     let groups = &trace.groups;
     let mut scheduler = CentralScheduler::new(&trace);
     let mut most_free = Vec::new();
@@ -145,12 +161,19 @@ pub fn week_with_report(choice: WeekChoice, report: impl Fn(&[WeekResult; 2])) -
         most_free.push(scheduler.most_free());
         Ok(())
     })?;
+    let of_central = measure(&trace, end, &central, &most_free);
+    if choice.lab == (LabChoice::Generated { has_cores: false }) {
+        let results = [measure(&trace, end, &labs::play_with_plan(&trace, end)?, &[]), of_central];
+        report(&results);
+        return Ok(results);
+    }
     let mut lab = CoreLab::start(choice.seed, &trace)?;
     let (own, bounds_checked) = play_with_cores(&mut lab, &trace, end)?;
-    let of_fnode = WeekResult { bounds_checked, ..measure(groups, end, &own, &lab.most_free) };
-    let results = [of_fnode, measure(groups, end, &central, &most_free)];
+    let results = [WeekResult { bounds_checked, ..measure(&trace, end, &own, &lab.most_free) }, of_central];
     report(&results);
     i26_queue::check_order(groups, &own)?;
-    i26_queue::check_starvation(groups, end, &own, &lab.most_free)?;
+    if let LabChoice::Fixed { .. } = choice.lab {
+        i26_queue::check_starvation(groups, end, &own, &lab.most_free)?;
+    }
     Ok(results)
 }

@@ -243,6 +243,7 @@ impl<D: MergedDirectory> Merger<D> {
         if (*made == FileKind::EmptyDirectory && self.is_directory(path)) || self.append(from, path, made, &local)? {
             return Ok(());
         }
+        let keeps_both = self.is_table_of_two_jobs(path, made, &local);
         match self.action_among_runs(from, path, made, &local, all)? {
             FetchAction::Skip => return Ok(()),
             FetchAction::Yield if !self.is_requested => {
@@ -258,6 +259,9 @@ impl<D: MergedDirectory> Merger<D> {
                 let modified_ns = self.arrive(from, path);
                 self.directory.apply(Change::Touch { path: path.to_owned(), executable, modified_ns })?;
             }
+            FetchAction::Replace if keeps_both => {
+                self.displace(from, path, made, "was begun by two jobs at the same time")?;
+            }
             FetchAction::Replace => {
                 self.replace(from, path, made)?;
                 let is_unseen = matches!(
@@ -269,7 +273,7 @@ impl<D: MergedDirectory> Merger<D> {
                     self.overlaps.overtaken_jobs.extend(self.record.get(path).map(|it| it.job.clone()));
                 }
             }
-            FetchAction::Superseded if !self.is_requested => {
+            FetchAction::Superseded if !self.is_requested && !keeps_both => {
                 self.overlaps.superseded.push(path.to_owned());
                 return Ok(());
             }

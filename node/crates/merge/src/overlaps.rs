@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use proto::Manifest;
+use proto::directory::appending::is_named_like_table;
 use proto::directory::units::is_next_file;
 use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content};
 use proto::model::blob::FileKind;
@@ -91,6 +92,20 @@ impl<D: MergedDirectory> Merger<D> {
             }
             action => action,
         })
+    }
+
+    /// Whether this job and another one have each begun a table at `path`. Nothing shows whether they have appended to it,
+    /// so both versions stay.
+    pub(crate) fn is_table_of_two_jobs(&self, path: &str, made: &FileKind, local: &LocalEntry) -> bool {
+        let is_unseen = matches!(
+            local,
+            LocalEntry::Present {
+                is_older_than_job: false,
+                writer: EntryWriter::EarlierJob | EntryWriter::LaterJob,
+                ..
+            }
+        );
+        is_unseen && is_named_like_table(path) && self.given(path).is_none() && !local.equals(Some(made))
     }
 
     pub(crate) fn name_overlaps(&mut self) {

@@ -1,17 +1,19 @@
-//! Replaces `open`, `stat` and `access` under all their names, and records the calls that change nothing.
+//! Replaces `open`, `opendir`, `stat` and `access` under all their names, and records the calls that change nothing.
 
 #![cfg_attr(not(preloaded), expect(dead_code, reason = "only the shared library exports them"))]
 
-use core::ffi::{CStr, c_char, c_int, c_uint};
+use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 
 use crate::MARK;
 use crate::slots::{CallRecord, PATH_MAX};
 use crate::start::slots;
-use crate::system::{AT_FDCWD, StatWords, call, numbers, stat_of, with_errno};
+use crate::system::{AT_FDCWD, CLOSE_ON_EXEC, StatWords, call, numbers, stat_of, with_errno};
 
 const AT_SYMLINK_NOFOLLOW: c_int = 0x100;
 /// `O_WRONLY`, `O_RDWR`, `O_CREAT`, `O_TRUNC` and `O_TMPFILE`. The tracer must see the state before such a call.
 const MAY_CHANGE: c_int = 0o3 | 0o100 | 0o1000 | 0o20_000_000;
+const NO_WAITING: c_int = 0o4000;
+const ONLY_DIRECTORY: c_int = if cfg!(target_arch = "aarch64") { 0o40_000 } else { 0o200_000 };
 const NO_SUCH_FILE: isize = -2;
 const INTERRUPTED: isize = -4;
 /// What these paths mean depends on the process, which may be gone when the tracer reads the record.
@@ -62,9 +64,8 @@ impl PathCall {
             let words = if result < 0 { None } else { examine(result) };
             record.stamp = words.map_or([0; 4], |words| [words[1], words[6], words[13], words[14]]);
             record.is_present = u32::from(result >= 0);
-            record.thread = call(numbers::GETTID, [0; 6]) as i32;
-            (record.kind, record.flags) = (kind, flags);
-            slot.finish();
+            record.flags = flags;
+            slot.finish(kind);
             result
         }
     }
@@ -103,6 +104,26 @@ unsafe fn access_at(path: *const c_char, mode: c_int) -> c_int {
     let access = PathCall { number: numbers::FACCESSAT, directory: AT_FDCWD, path, rest: [mode as usize, 0] };
     // SAFETY: these are the arguments of the caller.
     with_errno(unsafe { access.make_recorded(CallRecord::ACCESS, 0, |_| None) })
+}
+
+/// That of the C library opens the directory itself, and so would stop. Reading the entries still does.
+#[cfg_attr(preloaded, unsafe(no_mangle))]
+unsafe extern "C" fn opendir(path: *const c_char) -> *mut c_void {
+    unsafe extern "C" {
+        fn fdopendir(descriptor: c_int) -> *mut c_void;
+    }
+    // SAFETY: the caller passes a string, and the new descriptor belongs to nobody else.
+    unsafe {
+        let descriptor = open_at(AT_FDCWD, path, ONLY_DIRECTORY | NO_WAITING | CLOSE_ON_EXEC as c_int, 0);
+        if descriptor < 0 {
+            return core::ptr::null_mut();
+        }
+        let stream = fdopendir(descriptor);
+        if stream.is_null() {
+            call(numbers::CLOSE, [descriptor as usize, 0, 0, 0, 0, 0]);
+        }
+        stream
+    }
 }
 
 /// Defines functions that differ only in their names.

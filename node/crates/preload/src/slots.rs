@@ -8,6 +8,8 @@ use core::cell::UnsafeCell;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
+use crate::system::{call, numbers};
+
 const WORDS: usize = 16;
 const COUNT: usize = WORDS * 64;
 /// Calls about longer paths stop for the tracer.
@@ -28,7 +30,7 @@ pub struct CallRecord {
     pub is_present: u32,
     /// The inode, the size, and the seconds and nanoseconds of the last change. [`Self::ACCESS`] does not learn them.
     pub stamp: [u64; 4],
-    /// An absolute path, which ends with a zero byte.
+    /// An absolute path, or the name of a variable, which ends with a zero byte.
     pub path: [u8; PATH_MAX],
 }
 
@@ -36,6 +38,8 @@ impl CallRecord {
     pub const OPEN: u32 = 0;
     pub const STAT: u32 = 1;
     pub const ACCESS: u32 = 2;
+    /// It has no flags and no result.
+    pub const GETENV: u32 = 3;
 }
 
 /// It begins as zeros.
@@ -88,7 +92,10 @@ impl ClaimedSlot<'_> {
         unsafe { &mut *self.slots.records[self.index].get() }
     }
 
-    pub(crate) fn finish(self) {
+    pub(crate) fn finish(mut self, kind: u32) {
+        let record = self.record();
+        // SAFETY: the call has no arguments.
+        (record.kind, record.thread) = (kind, unsafe { call(numbers::GETTID, [0; 6]) } as i32);
         self.slots.done[self.index / 64].fetch_or(self.bit(), Release);
     }
 

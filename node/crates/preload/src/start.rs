@@ -5,11 +5,10 @@ use core::sync::atomic::{AtomicPtr, Ordering};
 
 use crate::SLOTS_VARIABLE;
 use crate::slots::RecordSlots;
-use crate::system::{AT_FDCWD, call, hint, numbers, stat_of};
+use crate::system::{AT_FDCWD, CLOSE_ON_EXEC, call, hint, numbers, stat_of};
 use crate::variables::value_of;
 
 const READ_AND_WRITE: usize = 2;
-const CLOSE_ON_EXEC: usize = 0o2_000_000;
 const READABLE_AND_WRITABLE: usize = 3;
 const SHARED: usize = 1;
 

@@ -6,6 +6,7 @@ use core::ffi::c_int;
 use crate::HINT_START;
 
 pub(crate) const AT_FDCWD: c_int = -100;
+pub(crate) const CLOSE_ON_EXEC: usize = 0o2_000_000;
 /// A longer hint is cut off.
 pub(crate) const HINT_MAX: usize = 320;
 

@@ -3,6 +3,8 @@
 use core::ffi::{CStr, c_char};
 use core::sync::atomic::{AtomicU64, Ordering};
 
+use crate::slots::CallRecord;
+use crate::start::slots;
 use crate::system::{HINT_MAX, hint};
 
 /// The import of torch asks for about 500 names.
@@ -43,7 +45,13 @@ fn report(name: &[u8]) {
         return;
     }
     // A name that would be cut off stands for all.
-    hint(b"getenv/", if name.len() < HINT_MAX / 2 { name } else { b"*" });
+    let name = if name.len() < HINT_MAX / 2 { name } else { b"*" };
+    if let Some(mut slot) = slots().and_then(|slots| slots.claim()) {
+        slot.record().path.iter_mut().zip(name.iter().chain(&[0])).for_each(|(place, byte)| *place = *byte);
+        slot.finish(CallRecord::GETENV);
+    } else {
+        hint(b"getenv/", name);
+    }
     places.any(|place| place.compare_exchange(0, hash, Ordering::Relaxed, Ordering::Relaxed).is_ok());
 }
 

@@ -59,6 +59,9 @@ struct ReadJob {
     id: JobId,
     line: JobLine,
     spec: Arc<GroupSpec>,
+    resumed: Option<JobId>,
+    /// See [`joined_id`].
+    joined: Option<JobId>,
     /// Whether it has only submitted jobs, or has evaluated a checkpoint of another one.
     is_no_experiment: bool,
 }
@@ -71,11 +74,12 @@ pub(crate) fn is_only_submitter(summary: &Summary) -> bool {
 }
 
 /// The id of the experiment that a job may make together with others. [`ExperimentReader::read`] has the last word.
-pub(crate) fn joined_id(id: JobId, spec: &GroupSpec) -> Option<JobId> {
+pub(crate) fn joined_id(id: JobId, group: &GroupRecord) -> Option<JobId> {
+    let spec = &group.submitted.as_ref()?.spec;
     match spec.role {
         _ if !spec.array.is_empty() => None,
         JobRole::Step { pipeline, .. } if spec.options.resume.is_none() => Some(JobId::only(pipeline)),
-        _ => spec.options.resume.as_ref().map(|_| id),
+        _ => group.resumed_job().map(|_| id),
     }
 }
 
@@ -116,8 +120,8 @@ impl<'a> ExperimentReader<'a> {
 
     /// Like [`Self::read`], but a step means its pipeline.
     pub(crate) fn containing(&self, id: JobId) -> Result<Option<Experiment>, NodeError> {
-        let spec = self.node.group(id.group)?.and_then(|group| group.submitted).map(|it| it.spec);
-        if let Some(whole) = spec.and_then(|spec| joined_id(id, &spec)).filter(|whole| *whole != id)
+        if let Some(whole) =
+            self.node.group(id.group)?.and_then(|group| joined_id(id, &group)).filter(|whole| *whole != id)
             && let Some(pipeline) = self.pipeline(whole.group)?
             && pipeline.own_jobs().any(|job| job == id)
         {
@@ -142,22 +146,26 @@ impl<'a> ExperimentReader<'a> {
         let line = describe::job_line(id, &group, record.as_ref(), 0, self.names);
         let line = line.filter(|_| describe::is_listed(&group, record.as_ref(), true));
         let is_only_submitter = record.as_ref().and_then(describe::summary).is_some_and(is_only_submitter);
+        let (resumed, joined) = (group.resumed_job(), joined_id(id, &group));
         let Some((line, spec)) = line.zip(group.submitted.map(|it| it.spec)) else { return Ok(None) };
         let is_no_experiment = is_only_submitter || spec.options.each_checkpoint.is_some();
-        Ok(Some(ReadJob { id, line, spec, is_no_experiment }))
+        Ok(Some(ReadJob { id, line, spec, resumed, joined, is_no_experiment }))
     }
 
     /// A checkpoint has the values so far. So those of an earlier job only count until the later one has its own.
     fn with_resumed(&self, job: ReadJob) -> Result<Experiment, NodeError> {
-        let ReadJob { id, mut line, spec, .. } = job;
+        let ReadJob { id, mut line, spec, mut resumed, .. } = job;
         let own_params = line.tracking.all_params(&spec.params_json);
         let (mut later, mut earlier_jobs) = (spec.clone(), Vec::new());
-        while let Some(resume) = later.options.resume.as_ref().filter(|_| earlier_jobs.len() < CHAIN_MAX)
-            && let Some(earlier) = self.job(resume.job)?.filter(|earlier| continues(&later, &earlier.spec))
+        while let Some(earlier) = resumed.filter(|_| earlier_jobs.len() < CHAIN_MAX)
+            && let Some(earlier) = self.job(earlier)?.filter(|earlier| continues(&later, &earlier.spec))
         {
             let mut params = earlier.line.tracking.params;
             params.retain(|name, _| !own_params.contains_key(name) && !line.command_params.contains_key(name));
             add_missing(&mut line.tracking.params, params);
+            if later.options.resume.is_none() {
+                add_missing(&mut line.command_params, earlier.line.command_params);
+            }
             for (name, metric) in earlier.line.tracking.metrics {
                 line.tracking.metrics.entry(name).and_modify(|later| add_extremes(later, &metric)).or_insert(metric);
             }
@@ -166,7 +174,7 @@ impl<'a> ExperimentReader<'a> {
                 line.retracted = earlier.line.retracted;
             }
             earlier_jobs.insert(0, earlier.id);
-            later = earlier.spec;
+            (later, resumed) = (earlier.spec, earlier.resumed);
         }
         let origin = earlier_jobs.first().copied().unwrap_or(id);
         if origin != id {
@@ -269,7 +277,7 @@ impl<'a> ExperimentReader<'a> {
             if job.is_no_experiment || resumptions.last(self.node, id)? != id {
                 continue;
             }
-            let whole = joined_id(id, &job.spec).map(|_| self.containing(id)).transpose()?.flatten();
+            let whole = job.joined.map(|_| self.containing(id)).transpose()?.flatten();
             match whole.filter(|whole| whole.line.experiment.is_some()) {
                 // The values of a replaced step must not decide the place of its pipeline in a sorted list.
                 Some(whole) if whole.earlier_jobs.contains(&id) => {}
@@ -396,10 +404,10 @@ struct Resumptions {
 impl Resumptions {
     /// The newest job of the experiment of `id`.
     fn last(&mut self, node: &NodeHandle, mut id: JobId) -> Result<JobId, NodeError> {
-        let Some(mut spec) = node.group(id.group)?.and_then(|group| group.submitted).map(|it| it.spec) else {
-            return Ok(id);
-        };
-        let may_be_resumed = spec.options.checkpoint.is_some()
+        let Some(group) = node.group(id.group)? else { return Ok(id) };
+        let Some(mut spec) = group.submitted.as_ref().map(|it| it.spec.clone()) else { return Ok(id) };
+        let may_be_resumed = group.has_wandb_run()
+            || spec.options.checkpoint.is_some()
             || spec.options.resume.is_some()
             || node.job(id)?.is_some_and(|job| !job.checkpoints.is_empty());
         if !may_be_resumed {
@@ -410,8 +418,8 @@ impl Resumptions {
         while scan.filter.before.is_none_or(|reached| reached > id.group)
             && let Some((group, record)) = scan.next(node)?
         {
-            if let Some(later) = record.submitted.map(|it| it.spec)
-                && let Some(earlier) = later.options.resume.as_ref().map(|resume| resume.job)
+            if let Some(earlier) = record.resumed_job()
+                && let Some(later) = record.submitted.map(|it| it.spec)
             {
                 self.later.entry((earlier, later.user.clone())).or_insert((JobId::only(group), later));
             }

@@ -117,6 +117,7 @@ fn help_for_room(explanation: &Explanation) -> String {
         lacks.len() == 1 && matches!(explanation.obstacles.get(node), Some(NodeObstacle::Booked(..)))
     };
     let mut able = explanation.nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing));
+    let obstacles = Vec::from_iter(able.clone().map(|(node, _)| explanation.obstacles.get(node)));
     match explanation.timeout_before_booking_s {
         _ if explanation.quota.is_some() => SEE_QUEUE.to_owned(),
         Some(seconds) => {
@@ -125,6 +126,16 @@ fn help_for_room(explanation: &Explanation) -> String {
         None if able.clone().any(is_only_booked) && able.all(|it| it.1.is_empty() || is_only_booked(it)) => {
             "it starts after the booking; see fnode booking list".to_owned()
         }
+        None if !obstacles.is_empty()
+            && obstacles.iter().all(|it| matches!(it, Some(NodeObstacle::Endless { .. }))) =>
+        {
+            "ask its user to stop it, or to start it on another node; see fnode queue".to_owned()
+        }
+        None if obstacles.iter().any(|it| matches!(it, Some(NodeObstacle::Reserved { gpus: 1.., .. }))) => format!(
+            "it may use reserved GPUs if it ends in time, as after fnode job edit {} --timeout 1h, or if it is \
+             preemptible; {SEE_QUEUE}",
+            explanation.job.group
+        ),
         None => SEE_QUEUE.to_owned(),
     }
 }
@@ -183,6 +194,7 @@ fn lacks_texts(
             let [from, until] = [booking.from_unix_ms, booking.until_unix_ms].map(clock_time);
             format!("is booked for {} from {from} until {until}", booked_for(booking))
         }
+        NodeObstacle::Endless { job, spec } => format!("{} stays until it is stopped", queue_job(*job, spec).text()),
         NodeObstacle::KeptForGpus => "the rest is kept for its free GPUs".to_owned(),
         NodeObstacle::NoLink => {
             let coordinator = explanation.coordinator.map(|node| names.name(node)).unwrap_or_default();

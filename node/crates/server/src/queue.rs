@@ -30,7 +30,7 @@ pub(crate) struct WaitReason {
     pub(crate) explanation: JobExplanation,
     /// In a few words.
     short: String,
-    /// The start of the forecast, unless the reason is one that the forecast does not know.
+    /// The start of the forecast, unless the reason is one that the forecast does not know, or it is a mere guess.
     pub(crate) start: Option<Moment>,
 }
 
@@ -135,7 +135,8 @@ pub(crate) async fn why(
         (explanation.summary, explanation.help) = (reason, help);
     }
     let is_foreseen = found.coordinator_up && found.unreachable_files.is_none();
-    let start = queued.start.filter(|start| is_foreseen && (start.in_ms > 0 || may_start_now));
+    let start =
+        queued.start.filter(|start| is_foreseen && start.basis < Basis::Age && (start.in_ms > 0 || may_start_now));
     Ok(Some(WaitReason { explanation, short, start }))
 }
 
@@ -184,7 +185,10 @@ fn holder(held: &HeldRoom, names: &Names, numbers: &GpuNumbers<'_>) -> QueueHold
         memory_bytes: required.memory.0,
         is_preemptible: required.is_preemptible(),
         started_unix_ms: held.since_unix_ms,
-        end: held.end.map(|end| ExpectedTime { in_ms: end.in_ms, is_bound: end.basis == Basis::Timeouts }),
+        end: held
+            .end
+            .filter(|end| end.basis < Basis::Age)
+            .map(|end| ExpectedTime { in_ms: end.in_ms, is_bound: end.basis == Basis::Timeouts }),
         longest_ms: held.longest_ms,
     }
 }

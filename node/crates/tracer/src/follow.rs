@@ -11,16 +11,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use preload::slots::CallRecord;
 use proto::model::blob::{os_path, path_text};
 use proto::reuse::records;
 use proto::reuse::trace::{TRACE_VARIABLE, TraceEvent};
+use proto::reuse::zones::Zone;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::calls::{self, Call, FileAccess};
 use crate::filter;
 use crate::hints::Listings;
 use crate::paths::{KnownDirectories, Lookup, without_links};
-use crate::preloading::{self, Preloading};
+use crate::preloading::{self, KnownCalls, Preloading};
 use crate::programs::{self, KnownProgram};
 use crate::recorder::{FoundPath, Recorder};
 use crate::sockets::Connections;
@@ -56,12 +58,20 @@ pub(crate) struct TracedThread {
     pub(crate) accepts: bool,
 }
 
+impl TracedThread {
+    /// The first `open` after the hint of an importer is that of its directory. The second one ends the hint.
+    pub(crate) fn imported_after_open(&mut self) -> Option<(PathBuf, bool)> {
+        self.imported.take().filter(|(_, is_open)| !is_open).map(|(directory, _)| (directory, true))
+    }
+}
+
 pub(crate) struct Tracer {
     main: Tid,
     has_main_ended: bool,
     pub(crate) recorder: Recorder,
     /// `None` if the library cannot be offered. All calls then stop.
     preloading: Option<Preloading>,
+    known_calls: KnownCalls,
     directories: KnownDirectories,
     pub(crate) listings: Listings,
     pub(crate) connections: Connections,
@@ -115,6 +125,7 @@ impl Tracer {
             has_main_ended: false,
             recorder: Recorder::new(file, zones, owner),
             preloading,
+            known_calls: KnownCalls::default(),
             directories: KnownDirectories::default(),
             variables: VariableUse::default(),
             times: SeenTimes::default(),
@@ -162,14 +173,32 @@ impl Tracer {
     fn take_records(&mut self) {
         for record in self.preloading.as_ref().map(Preloading::take_records).unwrap_or_default() {
             self.recorder.on_call();
-            let (path, access, follows) = preloading::call_of(&record);
-            let is_recording = self.recorder.is_recording() && path.is_absolute();
-            let Some(mut place) = is_recording.then(|| self.find(record.thread, path, follows)).flatten() else {
-                continue;
-            };
-            preloading::correct(&mut place, &record);
-            let program = self.threads.get(&record.thread).map_or(KnownProgram::Other, |thread| thread.program);
-            self.note(program, &place, access);
+            if self.recorder.is_recording() {
+                self.on_record(&record);
+            }
+        }
+    }
+
+    fn on_record(&mut self, record: &CallRecord) {
+        let thread = self.threads.get_mut(&record.thread);
+        if record.kind == CallRecord::GETENV {
+            return self.variables.on_read(preloading::text_of(record), thread.is_some_and(|it| it.is_own_program));
+        }
+        let program = thread.as_ref().map_or(KnownProgram::Other, |thread| thread.program);
+        if let Some(thread) = thread.filter(|_| record.kind == CallRecord::OPEN) {
+            thread.imported = thread.imported_after_open();
+        }
+        let (path, access, follows) = preloading::call_of(record);
+        let hash = self.known_calls.hash_of(record);
+        if self.known_calls.contains(hash) || !path.is_absolute() {
+            return;
+        }
+        let Some(mut place) = self.find(record.thread, path, follows) else { return };
+        preloading::correct(&mut place, record);
+        self.note(program, &place, access);
+        // Elsewhere it counts who asks, and how often.
+        if matches!(place.zone, Zone::Packages | Zone::System) {
+            self.known_calls.insert(hash);
         }
     }
 
@@ -339,6 +368,7 @@ impl Tracer {
             for (place, access) in awaited {
                 if changes_ways(&place, access) {
                     self.directories.forget();
+                    self.known_calls.forget();
                 }
                 self.recorder.on_success(&place, access);
             }

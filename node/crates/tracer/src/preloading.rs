@@ -1,8 +1,10 @@
 //! The tracer's side of the crate `preload`. The library and the memory for its records are files that only the tracer
 //! holds, so they need no room on a disk, and end with the job.
 
-use std::ffi::{CString, OsStr};
+use std::collections::HashSet;
+use std::ffi::{CStr, CString, OsStr};
 use std::fs::{File, Metadata};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -18,6 +20,36 @@ use crate::recorder::FoundPath;
 use crate::sys;
 
 const PRELOAD_VARIABLE: &str = "LD_PRELOAD";
+const KNOWN_MAX: usize = 1 << 18;
+
+/// The calls whose repetition with the same result says nothing new. `realpath` asks about the same folders for each file.
+#[derive(Default)]
+pub(crate) struct KnownCalls {
+    hashes: HashSet<u64>,
+    hasher: RandomState,
+}
+
+impl KnownCalls {
+    pub(crate) fn hash_of(&self, record: &CallRecord) -> u64 {
+        self.hasher.hash_one((record.kind, record.flags, record.is_present, record.stamp, text_of(record)))
+    }
+
+    pub(crate) fn contains(&self, hash: u64) -> bool {
+        self.hashes.contains(&hash)
+    }
+
+    pub(crate) fn insert(&mut self, hash: u64) {
+        if self.hashes.len() >= KNOWN_MAX {
+            self.forget();
+        }
+        self.hashes.insert(hash);
+    }
+
+    /// Call it when a directory or a link was moved or removed.
+    pub(crate) fn forget(&mut self) {
+        self.hashes.clear();
+    }
+}
 
 pub(crate) struct Preloading {
     library: File,
@@ -70,9 +102,13 @@ pub(crate) fn variables(of_tracer: Option<(i32, [i32; 2])>) -> Vec<CString> {
     all.into_iter().filter_map(entry).collect()
 }
 
+pub(crate) fn text_of(record: &CallRecord) -> &[u8] {
+    CStr::from_bytes_until_nul(&record.path).map_or(&record.path, CStr::to_bytes)
+}
+
 /// The path of a record, what its call does, and whether it follows a link.
 pub(crate) fn call_of(record: &CallRecord) -> (&Path, FileAccess, bool) {
-    let path = record.path.split(|&byte| byte == 0).next().unwrap_or_default();
+    let path = text_of(record);
     let (access, follows) = match record.kind {
         CallRecord::OPEN => calls::of_open(record.flags),
         CallRecord::STAT => (FileAccess::Examine, record.flags & libc::AT_SYMLINK_NOFOLLOW == 0),

@@ -105,10 +105,10 @@ impl StoppedCall<'_> {
     }
 
     fn on_open(&mut self, argument: PathArgument, flags: i32) -> io::Result<()> {
-        let imported = self.thread.imported.take().filter(|(_, is_open)| !is_open);
+        let imported = self.thread.imported_after_open();
         let (access, follows) = calls::of_open(flags);
         self.on_path(argument, access, follows)?;
-        self.thread.imported = imported.map(|(directory, _)| (directory, true));
+        self.thread.imported = imported;
         Ok(())
     }
 

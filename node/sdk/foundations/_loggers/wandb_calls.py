@@ -18,10 +18,10 @@ from typing import Any, Callable
 
 from .._process.end import before_end
 from .._tracking.parameters import load_parameters
-from . import media, wandb_dropped, wandb_job
+from . import media, wandb_dropped, wandb_job, wandb_resume
 from .wandb_account import needs_missing_account
 from .wandb_summary import Statistics, Summary
-from .wandb_values import RunValues, guarded
+from .wandb_values import RunValues, guarded, has_run
 
 # A larger file that `save` names is no artifact if the node stores it anyway.
 _COPIED_OUTPUT_MAX = 100_000_000
@@ -74,13 +74,27 @@ def _init(wandb: Any, original: Callable[..., Any], /, *args: Any, **kwargs: Any
             return active[-1]
         kwargs["mode"] = "disabled"
         wandb_dropped.note_init(kwargs, is_first=not _runs)
+    earlier = _resumed_job(wandb, kwargs, lacks_account)
     run = original(*args, **kwargs)
     vars(wandb).update(kept)
     if id(run) not in _runs:
         if _reads_own_file or "FNODE_PARAMS_FILE" in os.environ:
             _lock_parameters(run.config, load_parameters(log_parameters=False))
         guarded(_ConnectedRun, wandb, run, kwargs.get("dir") or os.environ.get("WANDB_DIR") or ".", lacks_account)
+        if earlier is not None and id(run) in _runs:
+            _runs[id(run)].resume(earlier)
     return run
+
+
+def _resumed_job(wandb: Any, arguments: dict[str, Any], lacks_account: bool) -> dict[str, Any] | None:
+    """None if the call begins a run, or continues one of this job or of its checkpoint."""
+    run_id, must_exist = wandb_resume.request_of(arguments)
+    if not run_id or has_run(run_id):
+        return None
+    earlier = wandb_resume.earlier_job(run_id)
+    if earlier is None and must_exist and lacks_account:
+        raise wandb.errors.UsageError(f'resume="must", but none of your jobs in this project has had the run {run_id}')
+    return earlier
 
 
 def _reinit(wandb: Any, arguments: dict[str, Any]) -> Any:
@@ -172,6 +186,13 @@ class _ConnectedRun:
             for name in _OF_ACTIVE_RUN:
                 if hasattr(run, name):
                     setattr(wandb, name, getattr(run, name))
+
+    def resume(self, job: dict[str, Any]) -> None:
+        self.values.tag({wandb_resume.RESUMES_TAG: job["id"]}, {})
+        self.values.skip_to(wandb_resume.next_step(job))
+        if self._is_disabled:
+            wandb_resume.restore(self.run, job)
+            self.run._settings.resumed = True
 
     def finish(self) -> None:
         """Stores what may have changed without a call."""

@@ -10,7 +10,6 @@ from .. import _console
 # The attributes of W&B's media that are not in their files.
 _DETAILS = {"_caption": "captions", "_masks": "masks", "_boxes": "boxes"}
 _PLACES = ("project", "entity")
-_HISTORIES = ("resume", "fork_from")
 
 
 def note_init(arguments: Mapping[str, Any], is_first: bool) -> None:
@@ -19,11 +18,8 @@ def note_init(arguments: Mapping[str, Any], is_first: bool) -> None:
         ignored = " and ".join(f"{name}=" for name in _PLACES if arguments.get(name))
         more = f" The job stays in its own project, whatever {ignored} may say." if ignored else ""
         _console.info("W&B has no account here, so only the job gets its values." + more)
-    for name in _HISTORIES:
-        if arguments.get(name) not in (None, False, "never", "allow", "auto"):
-            _console.warning_once(
-                f"wandb.init({name}=...) does not get the config, step or summary of a run of another job."
-            )
+    if arguments.get("fork_from"):
+        _console.warning_once("wandb.init(fork_from=...) does not get the config, step or summary of the other run.")
 
 
 def note_values(data: Mapping[str, Any]) -> None:

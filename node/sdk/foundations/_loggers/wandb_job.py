@@ -9,6 +9,7 @@ from typing import Any
 
 from .. import _client, _console
 from .._sweeps import reports
+from .wandb_resume import ID_TAG
 
 # The node shows this tag as the name of its job.
 _NAME_TAG = "mlflow.runName"
@@ -24,7 +25,7 @@ _quiet_until: dict[str, float] = {}
 def description(settings: Any) -> dict[str, str]:
     """The tags that stand for a run."""
     name = "" if settings.run_name == f"dummy-{settings.run_id}" else settings.run_name
-    values = {"wandb.name": name, "group": settings.run_group, "job_type": settings.run_job_type}
+    values = {"wandb.name": name, ID_TAG: settings.run_id, "group": settings.run_group, "job_type": settings.run_job_type}
     return {**dict.fromkeys(settings.run_tags or (), ""), **{key: str(value) for key, value in values.items() if value}}
 
 

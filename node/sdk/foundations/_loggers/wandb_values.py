@@ -40,7 +40,7 @@ class RunValues:
         if rewound_to is not None:
             # The points of a new source replace those with the same steps.
             run_id += f" {os.urandom(8).hex()}"
-        self._source = zlib.crc32(f"{run_id} {directory}".encode()) + 2
+        self._source = _source(run_id, directory)
         self._lock = threading.RLock()
         # The step that the next call gets, and that of the last call.
         self.step: int = (
@@ -60,6 +60,10 @@ class RunValues:
         is_first = not self.rank and rewound_to is None
         self._has_begun = is_first and reports._untraced(_track).find(b'["L",%d,' % self._source) < 0
         _write(track_file.encode_line('"L"', str(self._source), '"wandb"', quote(directory)))
+
+    def skip_to(self, step: int) -> None:
+        """For a run whose earlier steps are in another job."""
+        self.step, self._last_step = step, max(step - 1, 0)
 
     def define_axis(self, pattern: str, axis: str) -> None:
         """Implements the argument ``step_metric`` of ``define_metric``."""
@@ -213,6 +217,15 @@ def _flattened(data: Mapping[str, Any], prefix: str, entries_max: int | None = N
             shape = getattr(value, "shape", None)
             is_one = isinstance(shape, tuple) and set(shape) == {1} and hasattr(value, "item")
             yield f"{prefix}{name}", value.item() if is_one else scalar(value)
+
+
+def _source(run_id: str, directory: str) -> int:
+    return zlib.crc32(f"{run_id} {directory}".encode()) + 2
+
+
+def has_run(run_id: str) -> bool:
+    """Whether this job, or the checkpoint from which it has continued, has had a run with this id."""
+    return bool(reports._untraced(_track).find(b'["L",%d,' % _source(run_id, "")) >= 0)
 
 
 def _rank() -> int:

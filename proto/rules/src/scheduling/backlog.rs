@@ -5,16 +5,13 @@
 //! job. Owned by [`crate::scheduling::coordinator`].
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::model::capacity::Requirement;
 use proto::model::id::{GroupId, NodeId};
 use proto::model::job::GroupSpec;
-use proto::model::time::Now;
 use proto::model::time::Timestamp;
-
-use crate::cluster::view::View;
 
 /// The common properties of waiting jobs. Classes with a higher priority come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +29,10 @@ pub(crate) struct Class {
 pub(crate) struct ClassQueue {
     /// Number of waiting jobs in each group, the oldest group first.
     pub(crate) groups: BTreeMap<GroupId, u64>,
-    /// The arrays among them that have begun, and when a job of each has last started.
-    begun: BTreeMap<GroupId, u64>,
+    /// The arrays among them that have begun.
+    begun: BTreeSet<GroupId>,
+    /// When one of its jobs was last offered, in milliseconds since 1970.
+    pub(crate) served_unix_ms: u64,
     pub(crate) jobs: u64,
     /// Nodes that recently refused a job of this class. They get no offers before the given time.
     busy: BTreeMap<NodeId, Timestamp>,
@@ -80,18 +79,9 @@ impl Class {
 }
 
 impl ClassQueue {
-    /// The groups in the order of their turn.
-    pub(crate) fn in_turn(&self, now: Now, view: &View) -> impl Iterator<Item = GroupId> {
-        let turn = move |group: GroupId, last_start| view.own_turn(now.unix_ms, group, 0, last_start);
-        let mut begun = Vec::from_iter(self.begun.iter().map(|(&group, &last_start)| turn(group, last_start)));
-        begun.sort_unstable();
-        let mut begun = begun.into_iter().peekable();
-        let others = self.groups.keys().filter(|group| !self.begun.contains_key(group));
-        let mut others = others.map(move |&group| turn(group, 0)).peekable();
-        let turns = std::iter::from_fn(move || {
-            begun.next_if(|begun| others.peek().is_none_or(|other| begun < other)).or_else(|| others.next())
-        });
-        turns.map(|turn| turn.group)
+    /// The groups in the order of [`crate::scheduling::order::OwnRank`].
+    pub(crate) fn in_order(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.keys().filter(|group| !self.begun.contains(group)).chain(&self.begun).copied()
     }
 
     pub(crate) fn is_busy(&self, node: NodeId, now: Timestamp) -> bool {
@@ -134,12 +124,17 @@ impl Backlog {
         queue.jobs = queue.jobs + waiting - before;
     }
 
-    /// Remembers when a job of `group` has last started, if one has and others wait.
-    pub(crate) fn note_start(&mut self, group: GroupId, last_start_unix_ms: u64) {
-        let class = self.class_of.get(&group).filter(|_| last_start_unix_ms > 0);
-        if let Some(queue) = class.and_then(|class| self.classes.get_mut(class)) {
-            queue.begun.insert(group, last_start_unix_ms);
-        }
+    fn queue_of(&mut self, group: GroupId) -> Option<&mut ClassQueue> {
+        self.classes.get_mut(self.class_of.get(&group)?)
+    }
+
+    /// Remembers that a job of the array `group` has started, if others wait.
+    pub(crate) fn note_begun(&mut self, group: GroupId) {
+        self.queue_of(group).into_iter().for_each(|queue| queue.begun.extend([group]));
+    }
+
+    pub(crate) fn note_served(&mut self, group: GroupId, now_unix_ms: u64) {
+        self.queue_of(group).into_iter().for_each(|queue| queue.served_unix_ms = now_unix_ms);
     }
 
     /// Removes `group` from the backlog.
@@ -178,16 +173,14 @@ impl Backlog {
 
     /// Remembers that `node` refused a job of this class.
     pub(crate) fn note_busy(&mut self, group: GroupId, node: NodeId, until: Timestamp) {
-        let queue = self.class_of.get(&group).and_then(|class| self.classes.get_mut(class));
-        if let Some(queue) = queue {
+        if let Some(queue) = self.queue_of(group) {
             queue.busy.insert(node, until);
         }
     }
 
     /// Remembers that `node` asked for jobs of this class but could not use any.
     pub(crate) fn note_useless(&mut self, group: GroupId, node: NodeId, until: Timestamp) {
-        let queue = self.class_of.get(&group).and_then(|class| self.classes.get_mut(class));
-        if let Some(queue) = queue {
+        if let Some(queue) = self.queue_of(group) {
             queue.useless.insert(node, until);
         }
     }
@@ -219,7 +212,7 @@ impl Backlog {
                 queue.groups.keys().all(|group| self.class_of.get(group) == Some(class)),
                 "each group must refer to its class"
             );
-            assert!(queue.begun.keys().all(|it| queue.groups.contains_key(it)), "a group that has begun must wait");
+            assert!(queue.begun.iter().all(|it| queue.groups.contains_key(it)), "a group that has begun must wait");
             groups += queue.groups.len();
         }
         assert_eq!(groups, self.class_of.len(), "each waiting group must have one class");

@@ -15,6 +15,7 @@ pub use super::quota_wait::QuotaWait;
 use super::quota_wait::timeout_within;
 use crate::cluster::view::{NodeView, View};
 use crate::scheduling::coordinator::Coordinator;
+use crate::scheduling::plan::running;
 use crate::scheduling::verdict::visible_state;
 
 /// The jobs of an array start in about their order. So the search for a waiting one begins this far before the number
@@ -60,6 +61,8 @@ pub struct Explanation {
 pub enum NodeObstacle {
     /// The node keeps room, and this number of idle GPUs, for an earlier job.
     Reserved { job: JobId, spec: Arc<GroupSpec>, gpus: usize },
+    /// The job does not fit beside the services and workspaces there. This is one of them.
+    Endless { job: JobId, spec: Arc<GroupSpec> },
     /// With the name of the booking.
     Booked(String, Booking),
     /// The node keeps CPUs and memory for its free GPUs.
@@ -132,10 +135,18 @@ impl Explanation {
     }
 
     fn sort_by_fit(&mut self) {
-        let reserved_on = &self.reserved_on;
+        let (reserved_on, obstacles) = (&self.reserved_on, &self.obstacles);
         self.nodes.sort_by_key(|(node, lacks)| {
             let is_other = !lacks.is_empty() && !reserved_on.contains(node);
-            (is_other, lacks.iter().max().map(distance), lacks.len(), *node)
+            let is_blocked = matches!(obstacles.get(node), Some(NodeObstacle::Endless { .. }));
+            (
+                is_other,
+                !lacks.iter().all(UnmetRequirement::is_passing),
+                is_blocked,
+                lacks.iter().max().map(distance),
+                lacks.len(),
+                *node,
+            )
         });
     }
 }
@@ -246,6 +257,24 @@ fn lacks_on(
     (lacks, obstacle)
 }
 
+/// The nodes on which services and workspaces leave too few GPUs for a job of `spec`.
+fn endless_obstacles(view: &View, spec: &GroupSpec) -> BTreeMap<NodeId, NodeObstacle> {
+    let mut held: BTreeMap<NodeId, (u64, NodeObstacle)> = BTreeMap::new();
+    for (attempt, node) in running::logged(view).take_while(|_| spec.requirement.gpus > 0) {
+        let submitted = view.groups.get(&attempt.job.group).and_then(|live| live.record.submitted.as_ref());
+        let is_endless = |it: &&Arc<GroupSpec>| it.stays() && it.timeout_s == 0 && !it.requirement.is_preemptible();
+        if let Some(other) = submitted.map(|it| &it.spec).filter(is_endless).filter(|it| it.requirement.gpus > 0) {
+            let obstacle = NodeObstacle::Endless { job: attempt.job, spec: other.clone() };
+            held.entry(node).or_insert((0, obstacle)).0 += other.requirement.gpu_milli();
+        }
+    }
+    let is_too_much = |node: &NodeId, milli: u64| {
+        let all = view.nodes.get(node).map_or(0, |seen| seen.capacity.gpus.len() as u64 * 1_000);
+        all < milli + spec.requirement.gpu_milli()
+    };
+    held.into_iter().filter(|(node, (milli, _))| is_too_much(node, *milli)).map(|(node, (_, it))| (node, it)).collect()
+}
+
 pub(crate) fn explain(
     job: JobId,
     view: &View,
@@ -287,6 +316,7 @@ pub(crate) fn explain(
     let project = spec.filter(|spec| spec.requirement.nodes.len() != 1).map(|spec| &spec.project);
     let aside = Vec::from_iter(view.failures.set_aside().filter(|it| Some(&it.project) == project).map(|it| it.node));
     let mut kinds = BTreeMap::new();
+    let mut endless = spec.map(|spec| endless_obstacles(view, spec)).unwrap_or_default();
     for (&node, seen) in view.nodes.iter().filter(|(_, seen)| seen.advert.is_some()) {
         let used = if node == view.me { own_used.clone() } else { seen.used() };
         let (mut lacks, obstacle) = spec.map(|spec| lacks_on(view, node, job.group, spec, &used)).unwrap_or_default();
@@ -296,6 +326,7 @@ pub(crate) fn explain(
         let next_kind = kinds.len();
         let kind = kinds.entry(spec.map(|spec| seen.capacity.kind(&spec.requirement))).or_insert(next_kind);
         explanation.kinds.insert(node, *kind);
+        let obstacle = endless.remove(&node).filter(|_| !lacks.is_empty()).or(obstacle);
         explanation.obstacles.extend(obstacle.map(|obstacle| (node, obstacle)));
         if view.is_up(node) && seen.reserved.iter().any(|room| room.job.group == job.group) {
             explanation.reserved_on.insert(node);

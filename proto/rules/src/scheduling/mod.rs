@@ -10,7 +10,7 @@ pub(crate) mod job_table;
 pub(crate) mod order;
 pub mod owner;
 pub(crate) mod placement;
-pub(crate) mod plan;
+pub mod plan;
 pub(crate) mod pull;
 pub mod queue;
 mod quota_wait;

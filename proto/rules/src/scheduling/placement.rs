@@ -40,8 +40,9 @@ type NodeScore = (
     Reverse<[u8; 32]>,
 );
 
-/// The smallest is the best: the node that the job prefers, then one that is booked for it, then the best score.
-pub(crate) type NodePreference = (bool, bool, NodeScore);
+/// The smallest is the best: the node that the job prefers, then one that is booked for it, then the fewest GPUs if the job
+/// never ends, then the best score.
+pub(crate) type NodePreference = (bool, bool, usize, NodeScore);
 
 /// The nodes where one more job of a group fits, the best first.
 pub(crate) struct Candidates<'a> {
@@ -158,7 +159,8 @@ pub(crate) fn preference(
     let coordinator = view.groups.get(&group).and_then(|live| live.record.claim).map_or(view.me, |it| it.coordinator);
     let is_other = spec.near.get(&node) != Some(&PREFERRED);
     let score = score((group, spec), (node, seen), used, ranking, coordinator);
-    (is_other, !view.is_booked_for(now_unix_ms, node, spec), score)
+    let blocked_gpus = if spec.stays() && spec.requirement.gpus > 0 { seen.capacity.gpus.len() } else { 0 };
+    (is_other, !view.is_booked_for(now_unix_ms, node, spec), blocked_gpus, score)
 }
 
 fn score(

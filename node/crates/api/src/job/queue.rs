@@ -111,7 +111,7 @@ pub struct QueueHolder {
     pub is_preemptible: bool,
     /// `null` while the job is being prepared.
     pub started_unix_ms: Option<u64>,
-    /// The time that it has left. `null` for a service or a workspace without a timeout.
+    /// The time that it has left. `null` if neither a timeout, its progress nor its array says when it ends.
     pub end: Option<ExpectedTime>,
     /// The time until its timeout has ended it. `null` without a timeout.
     pub longest_ms: Option<u64>,

@@ -43,11 +43,16 @@ pub(super) fn read(node: &NodeHandle, experiment: &Experiment) -> Result<(RunSam
     params.extend(line.tracking.all_params(params_json));
     let (mut sample, mut sources) = (RunSample::default(), Vec::new());
     params.iter().for_each(|(name, value)| add_param(&mut sample.settings, format!("param:{name}"), value));
-    let resumed = earlier_jobs.iter().filter(|_| !experiment.is_pipeline()).map(|&job| (job, false));
+    let resumed = earlier_jobs.iter().filter(|_| !experiment.is_pipeline());
     let own = BTreeSet::from_iter(steps.iter().map(|(_, job)| job).chain(earlier_jobs).map(|job| job.group));
-    for (id, is_last) in resumed.chain(steps.iter().map(|(_, job)| (*job, true))) {
-        let Some(spec) = node.group(id.group)?.and_then(|group| group.submitted).map(|it| it.spec) else { continue };
-        if is_last {
+    let mut specs = Vec::new();
+    for &id in resumed.chain(steps.iter().map(|(_, job)| job)) {
+        specs.extend(node.group(id.group)?.and_then(|group| group.submitted).map(|it| (id, it.spec)));
+    }
+    // A job that continues from a checkpoint has the command for both. One that only resumes a run of W&B adds its own.
+    let replaced = BTreeSet::from_iter(specs.iter().filter_map(|(_, spec)| Some(spec.options.resume.as_ref()?.job)));
+    for (id, spec) in specs {
+        if !replaced.contains(&id) {
             let of_trial = proto::sweep::is_sweep(&spec).then(|| spec_of_trial(node, id, &spec)).transpose()?;
             let command =
                 api::job::session::command_of_run(&spec).unwrap_or(&of_trial.as_ref().unwrap_or(&spec).command);

@@ -11,7 +11,7 @@ use daemon::{NodeHandle, unix_ms};
 use futures::StreamExt as _;
 use metrics::{PointRange, Reduction};
 use proto::{GroupSpec, JobId};
-use rules::scheduling::queue::{Basis, QueueScan, QueuedGroup};
+use rules::scheduling::queue::{QueueScan, QueuedGroup};
 use tokio::time::{Instant, timeout_at};
 
 use crate::describe::{self, Names, brief};
@@ -103,7 +103,7 @@ async fn running_job(
 
 async fn waiting_job(node: &NodeHandle, queued: &QueuedGroup, names: &Names) -> Result<Option<WaitingJob>, ApiError> {
     let Some(why) = queue::why(node, queued, names).await? else { return Ok(None) };
-    let start = why.start.filter(|start| start.basis < Basis::Age && start.in_ms > 0);
+    let start = why.start.filter(|start| start.in_ms > 0);
     Ok(Some(WaitingJob {
         starts_in_ms: start.map(|start| start.in_ms),
         job: brief(JobId::only(queued.group), &queued.spec),

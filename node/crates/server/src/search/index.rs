@@ -263,7 +263,7 @@ impl Table {
         if group.corrected_time().is_some() {
             self.corrected.insert(id.group, group.list_place(id.group));
         }
-        self.joined.note_change(id, crate::experiments::joined_id(id, &submitted.spec));
+        self.joined.note_change(id, crate::experiments::joined_id(id, group));
         self.reused.extend(job.and_then(proto::reuse::origin).map(|(_, saved_ms)| (id, saved_ms)));
         self.bytes += row.size();
         self.rows.insert(id, Box::new(row));

@@ -13,7 +13,7 @@ use proto::model::time::Timestamp;
 use super::Coordinator;
 use crate::cluster::view::View;
 use crate::effects::outbox::Out;
-use crate::scheduling::plan::{BACKFILL_MAX, PlannedJob, WaitingGroup};
+use crate::scheduling::plan::WaitingGroup;
 
 /// Interval at which claims are repeated. A worker forgets them after ten times as long.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -38,8 +38,9 @@ struct SentClaim {
 pub(super) struct WantedClaims(BTreeMap<(JobId, NodeId), RoomClaim>);
 
 impl WantedClaims {
+    /// Of several jobs of one array on a node, the first has the claim.
     pub(super) fn add(&mut self, node: NodeId, claim: &RoomClaim) {
-        self.0.insert((claim.job, node), claim.clone());
+        self.0.entry((claim.job, node)).or_insert_with(|| claim.clone());
     }
 }
 
@@ -93,10 +94,9 @@ impl Coordinator {
     pub(super) fn claim_of(
         &self,
         group: &WaitingGroup,
-        planned: &PlannedJob,
-        start_ms: u64,
+        turn_since_unix_ms: u64,
+        backfill_ms: u64,
         wanted: &WantedClaims,
-        view: &View,
     ) -> Option<RoomClaim> {
         let (state, spec) = (self.groups.get(&group.group)?, group.spec);
         let mut queued = state.jobs.queued().iter().map(|member| JobId { group: group.group, member });
@@ -108,11 +108,11 @@ impl Coordinator {
         Some(RoomClaim {
             job,
             epoch: state.claim.epoch,
-            since_unix_ms: planned.senior_since_unix_ms,
+            since_unix_ms: turn_since_unix_ms,
             user: spec.user.clone(),
             requirement: spec.requirement.clone(),
             longest_s: spec.longest_s(),
-            starts_in_s: (start_ms.min(view.wait_ms(BACKFILL_MAX)) / 1_000).saturating_sub(LAG_S),
+            starts_in_s: (backfill_ms / 1_000).saturating_sub(LAG_S),
         })
     }
 

@@ -19,6 +19,7 @@ mod recount;
 mod screening;
 mod sharing;
 mod sweeps;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -210,6 +211,7 @@ impl Coordinator {
         }
         self.changed_sweeps.extend(state.sweep.is_some().then_some(group));
         self.groups.insert(group, Box::new(state));
+        self.planning.turns.take_over(group, &view.groups[&group].record);
         self.urgent = true;
         self.index(group, view);
         if !fresh {
@@ -253,7 +255,9 @@ impl Coordinator {
         };
         other.remove(group);
         own.set(group, spec, view.is_first(group), waiting);
-        own.note_start(group, view.last_start_unix_ms(group));
+        if view.has_begun(group) {
+            own.note_begun(group);
+        }
     }
 
     fn backlog_of(&self, spec: &GroupSpec) -> &Backlog {

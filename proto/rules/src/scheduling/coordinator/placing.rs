@@ -79,7 +79,7 @@ impl Coordinator {
         let of_kind = self.backlog.classes().filter(|(class, _)| class.is_first == are_first);
         let of_kind = of_kind.filter(|(class, _)| class.requirement.is_preemptible() == are_preemptible);
         for (class, queue) in of_kind.filter(|(class, _)| rooms.may_fit(&class.requirement)) {
-            queue.in_turn(now, view).take(1).for_each(|first| turns.add(first, class.clone()));
+            queue.in_order().take(1).for_each(|first| turns.add(first, class.clone()));
         }
         if turns.is_empty() {
             return;
@@ -98,7 +98,7 @@ impl Coordinator {
             if allowed == 0 {
                 continue;
             }
-            let next = queue.in_turn(now, view).skip_while(|&it| it != group).nth(1);
+            let next = queue.in_order().skip_while(|&it| it != group).nth(1);
             let state = &self.groups[&group];
             let is_busy = |node| queue.is_busy(node, now.at) || wants_no_offer(node, spec, view);
             let home = self.home_of(now, group, view);
@@ -231,7 +231,7 @@ impl Coordinator {
         let class = class.filter(|class| !self.has_offered_more_urgent(now, class));
         let queue = class.and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
-            queue.into_iter().flat_map(|queue| queue.in_turn(now, view).take(CHECKED_GROUPS_MAX)).collect();
+            queue.into_iter().flat_map(|queue| queue.in_order().take(CHECKED_GROUPS_MAX)).collect();
         let is_allowed = looked_at.first().is_some_and(|&first| self.allowed(&ledger, first, view) > 0);
         let mut left = (count as usize).min(OFFER_MAX);
         let mut offered_groups = Vec::new();
@@ -309,15 +309,14 @@ impl Coordinator {
             let record = view.groups.get(&group).and_then(|live| live.jobs.get(&member));
             let attempt = state.next_attempt(JobId { group, member }, record);
             state.jobs.assign(member, Assignment::new(now, attempt, worker, view));
+            self.planning.is_due |= self.planning.turns.on_offered(attempt, worker);
         }
         self.replies_due_until = now.at + UNSURE_FOR;
         self.send_offer(group, worker, members, view, out);
         let class = self.backlog.class_of(group);
-        if class.is_some() && self.claims.groups().any(|claimed| self.backlog.class_of(claimed) == class) {
-            // A worker has pulled a job for which room was kept.
-            self.note_turn(now, group, view, out);
-            self.planning.is_due = true;
-        }
+        // A worker may have pulled a job for which room was kept.
+        self.planning.is_due |= class.is_some() && self.claims.groups().any(|it| self.backlog.class_of(it) == class);
+        self.backlog.note_served(group, now.unix_ms);
         self.last_offers.retain(|_, (_, at)| now.at < *at + REFUSED_WITHIN);
         self.last_offers.extend(self.backlog.class_of(group).map(|class| (class.clone(), (group, now.at))));
         self.index(group, view);

@@ -97,36 +97,22 @@ fn a_worker_with_a_gap_gets_as_many_jobs_as_it_asks_for_that_end_in_time() {
 }
 
 #[test]
-fn an_overdue_job_passes_an_array_that_has_started_a_job_since_also_in_the_listed_order() {
-    const HOUR: u64 = 3_600_000;
-    // The hours of the job's submission, of the array's last start and of the request, and whether the job is next.
-    let cases = [
-        (1, Some(2), 12, false),
-        (1, Some(2), 14, true),
-        (1, None, 14, false),
-        (3, Some(2), 100, false),
-        (169, Some(399), 400, true),
-    ];
-    for (submitted_h, started_h, now_h, passes) in cases {
-        let [older, later] = [0, submitted_h].map(|hours| GroupId::v7(at(hours * HOUR).unix_ms, [0; 10]));
+fn a_job_passes_an_array_of_its_user_that_has_begun() {
+    for has_begun in [false, true] {
+        let (older, later) = (group(1), group(2));
         let mut queue = Queue::new([]);
         submitted(&mut queue.view, older, array(9), 1, ME);
         submitted(&mut queue.view, later, GroupSpec { array: Default::default(), ..array(9) }, 1, ME);
-        if let Some(hours) = started_h {
-            let started = AttemptRecord { started_unix_ms: Some(at(hours * HOUR).unix_ms), ..AttemptRecord::default() };
-            learned(
-                &mut queue.view,
-                JobId { group: older, member: Member::Index(1) },
-                &record([(1, 1, THREE, started)]),
-            );
+        if has_begun {
+            let started = AttemptRecord { started_unix_ms: Some(at(1).unix_ms), ..AttemptRecord::default() };
+            let first = JobId { group: older, member: Member::Index(1) };
+            learned(&mut queue.view, first, &record([(1, 1, THREE, started)]));
         }
-        let now = at(now_h * HOUR);
         for group in [older, later] {
-            did(|out| queue.coordinator.on_group(now, group, true, &queue.view, out));
+            did(|out| queue.coordinator.on_group(at(2), group, true, &queue.view, out));
         }
-        let next = offered(did(|out| queue.coordinator.on_pull(now, TWO, older, (1, None), &queue.view, out)));
-        let turn = |group| queue.view.own_turn(now.unix_ms, group, 0, queue.view.last_start_unix_ms(group));
-        assert_eq!([next[0].group == later, turn(later) < turn(older)], [passes; 2], "{submitted_h} h, {now_h} h");
+        let next = offered(did(|out| queue.coordinator.on_pull(at(2), TWO, older, (1, None), &queue.view, out)));
+        assert_eq!(next[0].group == later, has_begun);
     }
 }
 

@@ -7,17 +7,17 @@ use proto::history::record::AttemptKey;
 use proto::model::capacity::Reservation;
 use proto::model::id::{AttemptId, GroupId, NodeId};
 use proto::model::job::GroupSpec;
-use proto::model::time::Now;
-use proto::model::time::Timestamp;
+use proto::model::time::{Now, Timestamp};
 
 use super::Coordinator;
 use crate::cluster::view::View;
-use crate::scheduling::order::job_cost;
 use crate::scheduling::plan::running::{self, RunningAttempt};
 use crate::scheduling::plan::{FRONT, NodeAccess, PlanState, WaitingGroup};
 
 /// Beyond this number of groups, only the first group of each further class is planned.
 const WAITING_MAX: usize = 10 * FRONT;
+/// Jobs that workers pull enter the plan when none of their class was offered for this time.
+const PULLED_WITHIN: Duration = Duration::from_secs(30);
 /// Number of attempts that are remembered for each node.
 const VACATED_MAX: usize = 256;
 /// A node measures the free memory of its GPUs again within this time after a job.
@@ -49,6 +49,7 @@ impl Coordinator {
         view: &'a View,
     ) -> PlanState<'a> {
         let mut state = PlanState::new(view, now.unix_ms, waiting);
+        state.turns.clone_from(&self.planning.turns.held);
         state.used = view.nodes.iter().map(|(&node, seen)| (node, seen.used())).collect();
         state.used.insert(view.me, own_used);
         let settling = self.planning.vacated.iter().filter(|(_, it)| now.at < it.at + SETTLES_WITHIN);
@@ -100,36 +101,35 @@ impl Coordinator {
         all
     }
 
-    /// The first groups of each class. Workers pull the jobs that are not planned, so those enter the plan only if
-    /// their turn needs it: under a quota, if they were put first, or after a wait.
+    /// The first groups of each class, and those with a turn. Workers pull the jobs that are not planned, so those enter
+    /// the plan only under a quota, if they were put first, or after a wait.
     pub(super) fn waiting_groups<'a>(&self, now: Now, view: &'a View) -> Vec<WaitingGroup<'a>> {
+        let of = |group: GroupId| WaitingGroup::of(view, group, self.groups[&group].offerable());
         let mut waiting = Vec::new();
         for (_, queue) in self.planned.classes().chain(self.backlog.classes()) {
-            let mut groups = queue.in_turn(now, view).peekable();
+            let mut groups = queue.in_order().peekable();
             let Some((&first, spec)) = groups.peek().and_then(|first| Some((first, view.spec(*first)?))) else {
                 continue;
             };
             if view.is_quota_elsewhere(first) {
                 continue;
             }
-            let last_turn_unix_ms = self.last_turn_unix_ms(now, spec, view);
-            let of = |group: GroupId| WaitingGroup::of(view, group, self.groups[&group].offerable(), last_turn_unix_ms);
             let needs_plan = |job: &WaitingGroup| {
-                let needs_turn =
-                    view.policy.limits(spec) || job.is_first || view.has_waited(now.unix_ms, job.waits_since_unix_ms());
+                let waited_ms = now.unix_ms.saturating_sub(job.group.unix_ms().max(queue.served_unix_ms));
+                let needs_turn = view.policy.limits(spec) || job.is_first || waited_ms >= view.wait_ms(PULLED_WITHIN);
                 spec.is_planned()
                     || (needs_turn && !spec.requirement.is_preemptible() && spec.requirement.cpu_milli > 0)
             };
             let depth = if waiting.len() < WAITING_MAX { FRONT } else { 1 };
             waiting.extend(groups.take(depth).filter_map(of).take_while(needs_plan));
         }
+        for group in self.planning.turns.held.iter().map(|turn| turn.group) {
+            let is_open = self.class_of(group).is_some() && !view.is_quota_elsewhere(group);
+            if is_open && waiting.iter().all(|job| job.group != group) {
+                waiting.extend(of(group));
+            }
+        }
         waiting
-    }
-
-    /// When a job like this one has last had its turn. This node knows its own starts before the log does.
-    pub(super) fn last_turn_unix_ms(&self, now: Now, spec: &GroupSpec, view: &View) -> u64 {
-        let unstored = self.planning.unstored_turns.get(&spec.user).map(|turns| turns.of(now.unix_ms, job_cost(spec)));
-        view.policy.turns_of(&spec.user).of(now.unix_ms, job_cost(spec)).max(unstored.unwrap_or(0))
     }
 
     pub(super) fn access(&self, now: Now, job: &WaitingGroup, node: NodeId, view: &View) -> NodeAccess {

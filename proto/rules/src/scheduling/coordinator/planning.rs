@@ -1,5 +1,5 @@
-//! Executes the plan: offers the jobs that start now, and claims the room that is kept. The plan has no memory, so this
-//! file only remembers what the log does not show yet.
+//! Executes the plan: offers the jobs that start now, and claims the room that is kept. This file only remembers what the
+//! log does not show yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use proto::model::id::{GroupId, JobId, NodeId};
 use proto::model::job::GroupSpec;
 use proto::model::time::Now;
 use proto::model::time::{Timestamp, millis};
-use proto::people::{LastTurns, PEOPLE};
 
 use super::claims::WantedClaims;
 use super::placing::distribute;
 use super::plan_state::VacatedAttempts;
+use super::turns::OwnTurns;
 use super::{Coordinator, REFUSED_FOR};
 use crate::cluster::view::View;
 use crate::effects::outbox::Out;
-use crate::scheduling::order::{NOT_SENIOR, job_cost};
+use crate::scheduling::order::NO_TURN;
 use crate::scheduling::plan::{NodeCatalog, NodePlace, Plan, PlannedJob, PlannedRoom, WaitingGroup, plan};
 
 /// Interval between plans if nothing has changed. Waits grow, and claims must be repeated.
@@ -42,8 +42,7 @@ pub(super) struct Planning {
     moving: Option<(GroupId, Timestamp)>,
     pub(super) is_held: bool,
     pub(super) vacated: BTreeMap<NodeId, VacatedAttempts>,
-    /// By user.
-    pub(super) unstored_turns: BTreeMap<String, LastTurns>,
+    pub(super) turns: OwnTurns,
     /// The groups for which the last plan has kept room.
     pub(super) kept: Vec<GroupId>,
     pub(super) kept_quotas: Vec<KeptQuota>,
@@ -70,10 +69,11 @@ impl Coordinator {
         }
         self.planning.is_due = false;
         self.planning.repeat_at = now.at + PLAN_EVERY;
-        self.planning.unstored_turns.retain(|user, turns| view.policy.turns_of(user).is_older_than(turns));
+        self.review_turns(view);
         let waiting = self.waiting_groups(now, view);
         if waiting.is_empty() {
-            return self.execute(now, Plan::default(), &[], view, out);
+            let turns = self.planning.turns.held.clone();
+            return self.execute(now, Plan { turns, ..Plan::default() }, &[], view, out);
         }
         let state = self.plan_state(now, waiting, own_used(), view);
         let access = |job: &WaitingGroup, node| self.access(now, job, node, view);
@@ -118,6 +118,8 @@ impl Coordinator {
         self.needs_placement |= kept != self.planning.kept;
         self.planning.kept = kept;
         self.planning.kept_quotas = plan.kept_quotas;
+        self.planning.turns.held.clone_from(&plan.turns);
+        let since = |job: &PlannedJob| job.turn.map_or(NO_TURN, |at| plan.turns[at].since_unix_ms);
         for jobs in plan.jobs.chunk_by(|one, other| one.waiting == other.waiting) {
             let group = &waiting[jobs[0].waiting];
             if self.is_left_to_workers(group, &jobs[0], view) {
@@ -127,15 +129,12 @@ impl Coordinator {
             for job in jobs {
                 let PlannedRoom::Now(places) = &job.room else { continue };
                 if group.spec.options.nodes.is_some() {
-                    self.gather(now, (group, job), places, &mut wanted, view, out);
+                    self.gather(now, (group, since(job)), places, &mut wanted, view, out);
                 } else if places[0].preempts {
                     self.invite(now, group.group, places[0].node, &invited_before);
                 } else {
                     nodes.push(places[0].node);
                 }
-            }
-            if !nodes.is_empty() && jobs[0].is_in_turn {
-                self.note_turn(now, group.group, view, out);
             }
             for (node, members) in distribute(now, group.group, &self.groups[&group.group], nodes.into_iter(), view) {
                 self.assign_all(now, group.group, node, &members, view, out);
@@ -143,11 +142,12 @@ impl Coordinator {
         }
         for job in &plan.jobs {
             let (PlannedRoom::Kept(gap), group) = (&job.room, &waiting[job.waiting]) else { continue };
-            if let Some(claim) = self.claim_of(group, job, gap.start_ms, &wanted, view).filter(|_| gap.needs_room) {
+            if let Some(claim) = self.claim_of(group, since(job), gap.backfill_ms, &wanted) {
                 gap.nodes.iter().for_each(|&node| wanted.add(node, &claim));
             }
         }
         self.send_claims(now, wanted, view, out);
+        self.write_turns(out);
         for &node in self.planning.invited.keys() {
             out.send(node, Message::Demands(self.demands(now, node, view)));
         }
@@ -156,7 +156,7 @@ impl Coordinator {
     /// Whether the job is in the plan only because of its quota, and workers may pull it. The plan lacks the new jobs of
     /// users without a quota, so it would give their share away.
     fn is_left_to_workers(&self, group: &WaitingGroup, job: &PlannedJob, view: &View) -> bool {
-        let has_turn = group.spec.is_planned() || group.is_first || job.senior_since_unix_ms != NOT_SENIOR;
+        let has_turn = group.spec.is_planned() || group.is_first || job.turn.is_some();
         let first_groups = self.backlog.classes().filter_map(|(_, queue)| queue.groups.keys().next());
         let mut waiting_specs = first_groups.filter_map(|&first| view.spec(first));
         !has_turn
@@ -169,19 +169,16 @@ impl Coordinator {
     fn gather(
         &mut self,
         now: Now,
-        (group, job): (&WaitingGroup, &PlannedJob),
+        (group, turn_since_unix_ms): (&WaitingGroup, u64),
         places: &[NodePlace],
         wanted: &mut WantedClaims,
         view: &View,
         out: &mut Out,
     ) {
-        let Some(claim) = self.claim_of(group, job, 0, wanted, view) else { return };
+        let Some(claim) = self.claim_of(group, turn_since_unix_ms, 0, wanted) else { return };
         let JobId { group: id, member } = claim.job;
         let nodes = Vec::from_iter(places.iter().map(|place| place.node));
         if nodes.iter().all(|&node| self.claims.is_ready(claim.job, node)) {
-            if job.is_in_turn {
-                self.note_turn(now, id, view, out);
-            }
             self.claims.hand_over(claim.job, &nodes);
             self.groups.entry(id).and_modify(|state| drop(state.rounds.insert(member, nodes.clone())));
             return self.assign(now, id, nodes[0], &[member], view, out);
@@ -218,21 +215,8 @@ impl Coordinator {
         let Some(member) = state.and_then(|it| it.queued_for(now, (group, node), view).next()) else { return false };
         self.planning.invited.remove(&node);
         self.planning.is_due = true;
-        self.note_turn(now, group, view, out);
         self.assign(now, group, node, &[member], view, out);
         true
-    }
-
-    /// Writes to the log that the next job of `group` gets its turn, if its wait has counted. The next equal job of its
-    /// user waits from now on.
-    pub(super) fn note_turn(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
-        let Some(spec) = view.spec(group).filter(|spec| !spec.requirement.is_preemptible()) else { return };
-        let job = WaitingGroup::of(view, group, 1, self.last_turn_unix_ms(now, spec, view));
-        if job.is_some_and(|job| view.has_waited(now.unix_ms, job.waits_since_unix_ms())) {
-            let turns = self.planning.unstored_turns.entry(spec.user.clone()).or_default();
-            *turns = view.policy.turns_of(&spec.user).with(turns, job_cost(spec), now.unix_ms);
-            out.events.push(PEOPLE.put(LastTurns::document(&spec.user), &proto::model::codec::to_text(turns)));
-        }
     }
 
     /// Groups that no node can prepare must not fill the front of their class.

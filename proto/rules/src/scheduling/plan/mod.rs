@@ -1,14 +1,15 @@
 //! The one plan that decides which waiting job starts, and for which ones room is kept. See `docs/design/queue.md`.
 //!
-//! [`plan`] has no memory. The coordinator executes its result (`coordinator/planning.rs`), and the list of the queue
-//! repeats it at each expected end of a job (`queue/forecast.rs`).
+//! [`plan`] remembers only the turns that it has given. The coordinator executes its result (`coordinator/planning.rs`),
+//! and the list of the queue repeats it at each expected end of a job (`queue/forecast.rs`).
 //!
 //! `lines.rs` puts the jobs into their order, and `rooms.rs` finds their room on the nodes of `nodes.rs` and under the
 //! quotas of `quotas.rs`. Each of those is a `timeline.rs`, which begins with the attempts of `running.rs`.
-//! `queue/tests.rs` has small labs whose plans are worked out by hand.
+//! `queue/tests.rs` has small labs whose plans are worked out by hand, and the simulator plays generated ones.
 
 mod lines;
 mod nodes;
+mod passing;
 mod quotas;
 mod rooms;
 pub(crate) mod running;
@@ -19,51 +20,53 @@ use std::time::Duration;
 
 use crate::cluster::view::{NodeView, View};
 use lines::Lines;
-pub(crate) use nodes::NodeCatalog;
+pub use nodes::NodeCatalog;
 use proto::cluster::reserved::KeptQuota;
+use proto::cluster::turns::HeldTurn;
 use proto::model::capacity::Reservation;
 use proto::model::id::{GroupId, NodeId};
 use proto::model::job::GroupSpec;
 use rooms::PlanRooms;
-use running::RunningAttempt;
+pub use running::RunningAttempt;
+pub use timeline::FOREVER;
 
 /// Number of groups of one user and kind that a plan looks at. Later ones wait, even if they could backfill.
 pub(crate) const FRONT: usize = 200;
-/// Maximum timeout of a job that backfills. Jobs often end long before their timeouts, and so leave the gap early.
-pub(crate) const BACKFILL_MAX: Duration = Duration::from_hours(12);
+/// A job that is expected to run for longer does not backfill. Running jobs often end long before they are expected to.
+const BACKFILL_MAX: Duration = Duration::from_hours(12);
 
 /// All that a plan depends on.
-pub(crate) struct PlanState<'a> {
-    pub(crate) view: &'a View,
+pub struct PlanState<'a> {
+    pub view: &'a View,
     /// Those of the view, unless this is a state in the future.
-    pub(crate) nodes: &'a BTreeMap<NodeId, NodeView>,
-    pub(crate) running: Vec<RunningAttempt<'a>>,
-    pub(crate) waiting: Vec<WaitingGroup<'a>>,
+    pub nodes: &'a BTreeMap<NodeId, NodeView>,
+    pub running: Vec<RunningAttempt<'a>>,
+    pub waiting: Vec<WaitingGroup<'a>>,
+    /// The oldest first. Those of groups that do not wait have no effect.
+    pub turns: Vec<HeldTurn>,
     /// What the nodes say that they have given out. It includes short jobs that the log does not show yet.
-    pub(crate) used: BTreeMap<NodeId, Reservation>,
+    pub used: BTreeMap<NodeId, Reservation>,
     /// The nodes on which a job has just ended. They may not have measured the memory of its GPUs again.
-    pub(crate) settling: BTreeSet<NodeId>,
+    pub settling: BTreeSet<NodeId>,
     /// The average cost of what each waiting user has run in the last days.
-    pub(crate) past_usage: BTreeMap<&'a str, f64>,
+    pub past_usage: BTreeMap<&'a str, f64>,
 }
 
 /// A group with jobs that could start if there were room.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WaitingGroup<'a> {
-    pub(crate) group: GroupId,
-    pub(crate) spec: &'a GroupSpec,
+pub struct WaitingGroup<'a> {
+    pub group: GroupId,
+    pub spec: &'a GroupSpec,
     /// The number of those jobs.
-    pub(crate) count: u64,
-    pub(crate) is_first: bool,
-    /// When a job of this array has last started, or 0.
-    pub(crate) last_start_unix_ms: u64,
-    /// When a job of its user with the same cost has last had its turn, or 0.
-    pub(crate) last_turn_unix_ms: u64,
+    pub count: u64,
+    pub is_first: bool,
+    /// Whether it is an array that has started a job.
+    pub has_begun: bool,
 }
 
 /// Whether a node takes the jobs of a group, apart from its resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NodeAccess {
+pub enum NodeAccess {
     Now,
     /// It has just refused them, or its daemon restarts. Room can be kept there.
     Soon,
@@ -71,66 +74,67 @@ pub(crate) enum NodeAccess {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// The jobs that start now and those for which room is kept, in the order of their turn.
-    pub(crate) jobs: Vec<PlannedJob>,
-    pub(crate) kept_quotas: Vec<KeptQuota>,
-    /// When the order changes by itself, because the next job becomes senior.
-    pub(crate) changes_at_unix_ms: Option<u64>,
+    pub jobs: Vec<PlannedJob>,
+    pub kept_quotas: Vec<KeptQuota>,
+    /// The turns of the state with their present nodes, and the new ones. A start has not used its turn up yet.
+    pub turns: Vec<HeldTurn>,
     /// The number of jobs and nodes that were looked at. It limits how often a plan is made.
-    pub(crate) work: u64,
+    pub work: u64,
 }
 
 #[derive(Debug)]
-pub(crate) struct PlannedJob {
+pub struct PlannedJob {
     /// The position of its group in [`PlanState::waiting`].
-    pub(crate) waiting: usize,
-    /// False if it backfills before an earlier job of its user.
-    pub(crate) is_in_turn: bool,
-    /// See [`crate::scheduling::order::QueueTurn`].
-    pub(crate) senior_since_unix_ms: u64,
-    pub(crate) room: PlannedRoom,
+    pub waiting: usize,
+    /// The position of its turn in [`Plan::turns`].
+    pub turn: Option<usize>,
+    pub room: PlannedRoom,
 }
 
 #[derive(Debug)]
-pub(crate) enum PlannedRoom {
+pub enum PlannedRoom {
     /// With one place for each rank.
     Now(Vec<NodePlace>),
     Kept(KeptGap),
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct NodePlace {
-    pub(crate) node: NodeId,
-    pub(crate) reservation: Reservation,
+pub struct NodePlace {
+    pub node: NodeId,
+    pub reservation: Reservation,
     /// Whether preemptible jobs must give way first.
-    pub(crate) preempts: bool,
+    pub preempts: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KeptGap {
+pub struct KeptGap {
     /// Empty if only its quota is kept so far.
-    pub(crate) nodes: Vec<NodeId>,
-    /// Milliseconds from now.
-    pub(crate) start_ms: u64,
-    /// False if it only waits for its quota, and then takes the place of a job that ends.
-    pub(crate) needs_room: bool,
+    pub nodes: Vec<NodeId>,
+    /// Milliseconds from now, as are the other two.
+    pub expected_ms: u64,
+    /// By the timeouts of the jobs in its way, or [`FOREVER`].
+    pub latest_ms: u64,
+    /// A job that is expected to end within this time may use the room.
+    pub backfill_ms: u64,
+    jobs_in_the_way: u64,
 }
 
 impl<'a> PlanState<'a> {
     /// A state in which nothing runs.
-    pub(crate) fn new(view: &'a View, now_unix_ms: u64, waiting: Vec<WaitingGroup<'a>>) -> Self {
+    pub fn new(view: &'a View, now_unix_ms: u64, waiting: Vec<WaitingGroup<'a>>) -> Self {
         let mut past_usage = BTreeMap::new();
         for user in waiting.iter().map(|it| it.spec.user.as_str()) {
             past_usage.entry(user).or_insert_with(|| view.policy.past_usage(now_unix_ms, user) as f64);
         }
-        let (running, used, settling) = Default::default();
-        Self { view, nodes: &view.nodes, running, waiting, used, settling, past_usage }
+        let (running, turns, used, settling) = Default::default();
+        Self { view, nodes: &view.nodes, running, waiting, turns, used, settling, past_usage }
     }
 }
 
 impl<'a> WaitingGroup<'a> {
-    pub(crate) fn of(view: &'a View, group: GroupId, count: u64, last_turn_unix_ms: u64) -> Option<Self> {
+    pub(crate) fn of(view: &'a View, group: GroupId, count: u64) -> Option<Self> {
         let live = view.groups.get(&group)?;
         let spec = &*live.record.submitted.as_ref()?.spec;
         // A round that has broken has had its turn. Its nodes would otherwise be given away before the next one.
@@ -143,43 +147,72 @@ impl<'a> WaitingGroup<'a> {
                 !last.is_running() && job.outcome.is_none() && !view.is_requeued(attempt)
             });
         let is_first = live.record.is_first() || has_broken;
-        Some(Self { group, spec, count, is_first, last_start_unix_ms: live.last_start_unix_ms, last_turn_unix_ms })
-    }
-
-    /// Since when its next job has waited for its turn. So of 100 equal jobs, only one is senior at a time.
-    pub(crate) fn waits_since_unix_ms(&self) -> u64 {
-        self.group.unix_ms().max(self.last_start_unix_ms).max(self.last_turn_unix_ms)
+        Some(Self { group, spec, count, is_first, has_begun: live.has_begun })
     }
 }
 
-/// Goes through the waiting jobs in the order of their turn. A job starts if it has room now, and delays no job for
-/// which room is kept. Otherwise its first gap is kept for it, if it is the first such job of its user.
-pub(crate) fn plan<'a>(
+impl Plan {
+    /// Gives a job of `group` a turn behind all others. If it has a gap, `kept` is its position in the plan.
+    fn give_turn(&mut self, group: GroupId, kept: Option<usize>, now_unix_ms: u64) {
+        let since_unix_ms = self.turns.last().map_or(0, |last| last.since_unix_ms + 1).max(now_unix_ms);
+        let mut nodes = Vec::new();
+        if let Some(PlannedJob { turn, room: PlannedRoom::Kept(gap), .. }) = kept.map(|at| &mut self.jobs[at]) {
+            (*turn, nodes) = (Some(self.turns.len()), gap.nodes.clone());
+        }
+        self.turns.push(HeldTurn { since_unix_ms, group, nodes });
+    }
+}
+
+/// Goes through the waiting jobs in their order. A job starts if it has room now, and delays no job for which room is
+/// kept. Otherwise its first gap is kept for it. It gets a turn once room idles for it, or a later job takes room that
+/// it could have used.
+pub fn plan<'a>(
     state: &PlanState<'a>,
     now_unix_ms: u64,
     catalog: &mut NodeCatalog<'a>,
     access: &dyn Fn(&WaitingGroup, NodeId) -> NodeAccess,
 ) -> Plan {
+    let mut plan = Plan { turns: state.turns.clone(), ..Plan::default() };
+    let mut lines = Lines::new(state, &mut plan.turns);
     let mut rooms = PlanRooms::new(state, now_unix_ms, catalog, access);
-    let mut lines = Lines::new(state, now_unix_ms);
-    let mut plan = Plan { changes_at_unix_ms: lines.next_change_unix_ms(), ..Plan::default() };
+    rooms.close_for(lines.waiting_turns().map(|at| &plan.turns[at]));
     while let Some(next) = lines.next_job() {
-        let job = &state.waiting[next.waiting];
-        let room = if let Some(places) = rooms.start(job) {
+        let (job, turn) = (&state.waiting[next.waiting], next.turn.map(|at| &plan.turns[at]));
+        turn.into_iter().for_each(|turn| rooms.open_for(turn));
+        let planned = |room| PlannedJob { waiting: next.waiting, turn: next.turn, room };
+        if let Some(places) = rooms.start(job, turn) {
             lines.note_start(&next, places.len());
-            PlannedRoom::Now(places)
-        } else if next.is_in_turn
-            && !job.spec.requirement.is_preemptible()
-            && let Some(gap) = rooms.keep(job)
-        {
-            lines.note_kept(&next);
-            PlannedRoom::Kept(gap)
+            for (group, kept) in rooms.pass(job, &places) {
+                plan.give_turn(group, kept, now_unix_ms);
+            }
+            plan.jobs.push(planned(PlannedRoom::Now(places)));
+        } else if let Some((gap, idles_room)) = next.may_keep.then(|| rooms.keep(job, turn)).flatten() {
+            let (at, in_the_way) = (plan.jobs.len(), gap.jobs_in_the_way);
+            if let Some(turn) = next.turn {
+                plan.turns[turn].nodes.clone_from(&gap.nodes);
+            }
+            plan.jobs.push(planned(PlannedRoom::Kept(gap)));
+            if next.turn.is_some() {
+                lines.note_turn(&next);
+            } else if idles_room {
+                plan.give_turn(job.group, Some(at), now_unix_ms);
+                lines.note_turn(&next);
+            } else {
+                lines.skip(&next);
+                rooms.note_unserved(job, Some((at, in_the_way)), true);
+            }
         } else {
             lines.skip(&next);
-            continue;
-        };
-        let senior_since_unix_ms = next.senior_since_unix_ms;
-        plan.jobs.push(PlannedJob { waiting: next.waiting, is_in_turn: next.is_in_turn, senior_since_unix_ms, room });
+            if next.turn.is_none() && next.is_first_of_size && !job.spec.requirement.is_preemptible() {
+                rooms.note_unserved(job, None, next.may_keep);
+            }
+        }
+    }
+    // A job with a turn may backfill, too. It could not use the nodes of later turns before their gaps were known.
+    for planned in plan.jobs.iter_mut().filter(|it| it.turn.is_some() && matches!(it.room, PlannedRoom::Kept(_))) {
+        if let Some(places) = rooms.start(&state.waiting[planned.waiting], None) {
+            planned.room = PlannedRoom::Now(places);
+        }
     }
     plan.work = rooms.work + (state.running.len() + state.waiting.len() + state.nodes.len()) as u64;
     plan.kept_quotas = rooms.quotas.kept;

@@ -11,12 +11,12 @@ use proto::model::job::GroupSpec;
 use proto::model::round::NodeKind;
 use proto::model::time::millis;
 
-use super::timeline::{Amounts, CPUS, GPUS, MEMORY, SOON, Timeline};
+use super::timeline::{Amounts, CPUS, FOREVER, GPUS, HeldAmounts, JobEnd, MEMORY, SOON, Timeline};
 use crate::cluster::view::{ADOPTION_GRACE, NodeView, Presence, View};
 use crate::scheduling::placement::gpu_ranking;
 
 /// What does not change from one plan of a forecast to the next. Nodes are in the order of their ids.
-pub(crate) struct NodeCatalog<'a> {
+pub struct NodeCatalog<'a> {
     view: &'a View,
     now_unix_ms: u64,
     pub(super) shapes: Vec<Rc<NodeShape<'a>>>,
@@ -52,8 +52,12 @@ pub(super) struct NodeRow<'a> {
     pub(super) used: Reservation,
     firm: Reservation,
     preemptible: Reservation,
-    /// Until when the timeline counts each card. Several jobs can share one.
-    busy_until: Vec<u64>,
+    /// The position in the timeline of each card that jobs share.
+    shared: BTreeMap<usize, usize>,
+    /// When the first of those jobs is expected to end.
+    pub(super) first_share_end: u64,
+    /// The number of turns on this node that the plan has not reached yet.
+    pub(super) later_turns: u32,
     /// It grows with each change.
     pub(super) revision: u32,
 }
@@ -96,7 +100,7 @@ impl<'a> NodeShape<'a> {
     }
 }
 
-fn without_cards(reservation: &Reservation) -> Amounts {
+pub(super) fn without_cards(reservation: &Reservation) -> Amounts {
     let mut amounts = Amounts::default();
     amounts[CPUS] = reservation.cpu_milli.into();
     amounts[MEMORY] = reservation.memory.0;
@@ -104,7 +108,8 @@ fn without_cards(reservation: &Reservation) -> Amounts {
 }
 
 impl<'a> NodeCatalog<'a> {
-    pub(crate) fn new(view: &'a View, now_unix_ms: u64) -> Self {
+    #[must_use]
+    pub fn new(view: &'a View, now_unix_ms: u64) -> Self {
         let shapes = view.nodes.values().map(|seen| Rc::new(NodeShape::of(&seen.capacity))).collect();
         Self { view, now_unix_ms, shapes, ranking: gpu_ranking(view), able: BTreeMap::new() }
     }
@@ -150,58 +155,68 @@ impl<'a> NodeCatalog<'a> {
 
 impl<'a> NodeRow<'a> {
     pub(super) fn new(id: NodeId, seen: &'a NodeView, shape: Rc<NodeShape<'a>>) -> Self {
-        let (used, firm, preemptible) = Default::default();
-        let timeline = Timeline::new(shape.limit);
-        Self { id, seen, timeline, used, firm, preemptible, busy_until: vec![0; shape.cards.len()], shape, revision: 0 }
+        let (used, firm, preemptible, shared) = Default::default();
+        let (timeline, first_share_end) = (Timeline::new(shape.limit), FOREVER);
+        Self {
+            id,
+            seen,
+            shape,
+            timeline,
+            used,
+            firm,
+            preemptible,
+            shared,
+            first_share_end,
+            later_turns: 0,
+            revision: 0,
+        }
     }
 
-    /// Counts a job from now on.
-    pub(super) fn add(&mut self, reservation: &Reservation, is_preemptible: bool, until: u64) {
+    /// Counts a job from now on. A shared card is held until the last of its jobs ends.
+    pub(super) fn add(&mut self, reservation: &Reservation, is_preemptible: bool, end: JobEnd, started_unix_ms: u64) {
         self.revision += 1;
         self.used.add(reservation);
         if is_preemptible {
             return self.preemptible.add(reservation);
         }
         self.firm.add(reservation);
-        for (from, amounts) in self.parts(reservation) {
-            self.timeline.add(&amounts, from, until);
+        let mut own = without_cards(reservation);
+        for entry in &reservation.gpus {
+            let Some(card) = self.shape.card(card_of(entry)) else { continue };
+            let model = self.shape.cards[card].1;
+            if card_of(entry) == entry {
+                own[model] += 1;
+                continue;
+            }
+            self.first_share_end = self.first_share_end.min(end.expected);
+            if let Some(&position) = self.shared.get(&card) {
+                self.timeline.prolong(position, end, started_unix_ms);
+            } else {
+                let amounts = std::array::from_fn(|at| u64::from(at == model));
+                self.shared.insert(card, self.timeline.hold(HeldAmounts { amounts, end, started_unix_ms }));
+            }
         }
-        for card in reservation.gpus.iter().filter_map(|entry| self.shape.card(card_of(entry))) {
-            self.busy_until[card] = self.busy_until[card].max(until);
-        }
+        self.timeline.hold(HeldAmounts { amounts: own, end, started_unix_ms });
     }
 
     /// Counts what the node has `advertised` beyond the attempts that were added. CPUs and GPUs belong to jobs that are
     /// just starting or ending. Memory is what running jobs use without having asked for it, so it stays until `last_end`.
-    pub(super) fn add_rest(&mut self, advertised: &Reservation, last_end: u64) {
+    pub(super) fn add_rest(&mut self, advertised: &Reservation, last_end: JobEnd) {
         let cpu_milli = advertised.cpu_milli.saturating_sub(self.used.cpu_milli);
         let gpus = advertised.gpus.difference(&self.used.gpus).cloned().collect();
-        self.add(&Reservation { cpu_milli, gpus, ..Reservation::default() }, false, SOON);
+        self.add(&Reservation { cpu_milli, gpus, ..Reservation::default() }, false, JobEnd::at(SOON), 0);
         let mut memory = Reservation::default();
         memory.memory.0 = advertised.memory.0.saturating_sub(self.used.memory.0);
-        self.add(&memory, false, last_end.max(SOON));
+        self.add(&memory, false, last_end.later(JobEnd::at(SOON)), 0);
     }
 
-    /// What a reservation adds to the timeline, by the time from which it does. A card that is shared already counts
-    /// only after its other jobs.
-    fn parts(&self, reservation: &Reservation) -> Vec<(u64, Amounts)> {
-        let mut parts = vec![(0, without_cards(reservation))];
-        let mut cards = Vec::from_iter(reservation.gpus.iter().filter_map(|entry| self.shape.card(card_of(entry))));
-        cards.dedup();
-        for card in cards {
-            let from = self.busy_until[card];
-            let known = parts.iter().position(|(other, _)| *other == from);
-            let at = known.unwrap_or(parts.len());
-            parts.extend(known.is_none().then_some((from, Amounts::default())));
-            parts[at].1[self.shape.cards[card].1] += 1;
+    /// Whether a job with this reservation delays none for which room is kept. A share counts like its whole card.
+    pub(super) fn admits(&self, reservation: &Reservation, end: JobEnd) -> bool {
+        let mut amounts = without_cards(reservation);
+        for card in reservation.gpus.iter().filter_map(|entry| self.shape.card(card_of(entry))) {
+            amounts[self.shape.cards[card].1] += 1;
         }
-        parts
-    }
-
-    /// Whether a job with this reservation can run from now on without delaying one for which room is kept.
-    pub(super) fn has_gap_for(&self, reservation: &Reservation, duration: u64) -> bool {
-        let counted = if duration > self.timeline.backfill_max { u64::MAX } else { duration };
-        self.parts(reservation).iter().all(|(from, amounts)| counted <= self.timeline.free_until(amounts, *from))
+        self.timeline.admits(&amounts, end)
     }
 
     /// What the worker would reserve for a job now, and whether preemptible jobs would have to give way.

@@ -9,8 +9,7 @@ use proto::model::job::GroupSpec;
 use proto::people::Policy;
 
 use super::WaitingGroup;
-use super::running::longest_ms;
-use super::timeline::{Amounts, CPUS, FOREVER, GPUS, Timeline};
+use super::timeline::{Amounts, CPUS, GPUS, GapTimes, HeldAmounts, JobEnd, Timeline};
 
 /// Maximum number of groups in the notes for other nodes.
 const NOTED_MAX: usize = 256;
@@ -64,36 +63,35 @@ impl<'a> QuotaRows<'a> {
     }
 
     /// Counts a job from now on. An elastic job counts with the most nodes, as it does in the ledger.
-    pub(super) fn add(&mut self, spec: &'a GroupSpec, until: u64) {
-        self.each(spec, |row| row.timeline.add(&need(spec, spec.node_count().max), 0, until));
+    pub(super) fn add(&mut self, spec: &'a GroupSpec, end: JobEnd, started_unix_ms: u64) {
+        let held = HeldAmounts { amounts: need(spec, spec.node_count().max), end, started_unix_ms };
+        self.each(spec, |row| _ = row.timeline.hold(held));
     }
 
-    pub(super) fn keep(&mut self, job: &WaitingGroup<'a>, (from, until): (u64, u64), backfill_max: u64) {
+    pub(super) fn keep(&mut self, job: &WaitingGroup<'a>, times: GapTimes) {
         if is_injected(InjectedBug::NoQuotaTurn) {
             return;
         }
         self.each(job.spec, |row| {
-            row.timeline.add(&need(job.spec, job.spec.node_count().min), from, until);
-            row.timeline.backfill_max = backfill_max;
+            row.timeline.keep(&need(job.spec, job.spec.node_count().min), times);
             row.kept_for.get_or_insert(job.group);
         });
     }
 
     /// The largest number of nodes on which the quotas let the job start now.
-    pub(super) fn nodes_allowed(&mut self, job: &WaitingGroup<'a>, now_unix_ms: u64) -> Option<u32> {
+    pub(super) fn nodes_allowed(&mut self, job: &WaitingGroup<'a>, end: JobEnd, now_unix_ms: u64) -> Option<u32> {
         let spec = job.spec;
         let size = spec.node_count();
         let mut allowed = Some(size.max);
         let mut kept: Option<KeptQuota> = None;
         let mut has_room = true;
         self.each(spec, |row| {
-            let fits = |nodes: &u32| row.timeline.fits(&need(spec, *nodes), 0, longest_ms(spec));
-            let most = (size.min..=size.max).take_while(fits).last();
-            allowed = allowed.min(most);
-            let free_ms = row.timeline.free_until(&need(spec, size.min), 0);
-            has_room &= free_ms > 0;
-            let until_unix_ms = now_unix_ms.saturating_add(free_ms.min(row.timeline.backfill_max));
-            if let Some(first) = row.kept_for.filter(|_| free_ms < FOREVER)
+            let timeline = &row.timeline;
+            let fits = |nodes: &u32| timeline.fits(&need(spec, *nodes)) && timeline.admits(&need(spec, *nodes), end);
+            allowed = allowed.min((size.min..=size.max).take_while(fits).last());
+            has_room &= timeline.fits(&need(spec, size.min));
+            let until = timeline.timeout_for(&need(spec, size.min)).map(|ms| now_unix_ms.saturating_add(ms));
+            if let Some((first, until_unix_ms)) = row.kept_for.zip(until)
                 && kept.is_none_or(|other| until_unix_ms < other.until_unix_ms)
             {
                 // Each change of the notes is sent to all nodes, so the time has whole seconds.
@@ -106,16 +104,15 @@ impl<'a> QuotaRows<'a> {
         allowed
     }
 
-    /// The first time from `from` on at which all its quotas have room for the job.
-    pub(super) fn first_gap(&mut self, spec: &'a GroupSpec, mut from: u64) -> Option<u64> {
+    /// When all its quotas have room for the job, and whether those that lack it have some that no job has claimed.
+    pub(super) fn gap(&mut self, spec: &'a GroupSpec, backfilled_unix_ms: u64) -> Option<(GapTimes, bool)> {
         let need = need(spec, spec.node_count().min);
-        loop {
-            let mut start = Some(from);
-            self.each(spec, |row| start = start.and_then(|at| row.timeline.first_gap(&need, at, longest_ms(spec))));
-            if start? == from {
-                return start;
-            }
-            from = start?;
-        }
+        let (mut times, mut has_unclaimed) = (Some(GapTimes::default()), true);
+        self.each(spec, |row| {
+            times = times.zip(row.timeline.gap(&need, backfilled_unix_ms)).map(|(all, own)| all.and(own));
+            let unclaimed = row.timeline.unclaimed();
+            has_unclaimed &= [CPUS, GPUS].into_iter().all(|at| need[at] == 0 || unclaimed[at] > 0);
+        });
+        Some((times?, has_unclaimed))
     }
 }

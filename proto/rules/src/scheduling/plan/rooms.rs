@@ -2,16 +2,27 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use proto::cluster::turns::HeldTurn;
+use proto::injected_bug::{InjectedBug, is_injected};
+use proto::model::capacity::Reservation;
 use proto::model::id::{GroupId, NodeId};
 use proto::model::round::NodeKind;
 
-use super::nodes::{AbleNode, NodeCatalog, NodeRow};
+use super::nodes::{AbleNode, NodeCatalog, NodeRow, without_cards};
+use super::passing::{UnservedJob, UnservedJobs};
 use super::quotas::QuotaRows;
-use super::running::{longest_ms, planned_ms};
-use super::timeline::{Amounts, CPUS, GPUS, MEMORY, SOON};
+use super::running::end_of_new;
+use super::timeline::{Amounts, CPUS, FOREVER, GPUS, GapTimes, JobEnd, sum};
 use super::{BACKFILL_MAX, KeptGap, NodeAccess, NodePlace, PlanState, WaitingGroup};
 use crate::scheduling::placement::{NodePreference, preference};
+
+/// A job that starts within this time after a turn began was probably being prepared then.
+const PREPARED_WITHIN: Duration = Duration::from_mins(1);
+
+/// A gap counts as this much later for each further job in its way whose end is a guess. Any of them may run for days.
+const DELAY_PER_GUESS: Duration = Duration::from_hours(6);
 
 pub(super) struct PlanRooms<'a, 's> {
     state: &'s PlanState<'a>,
@@ -23,6 +34,7 @@ pub(super) struct PlanRooms<'a, 's> {
     roomy: [Vec<usize>; 2],
     /// By group and row, with the revision of the row. An array would otherwise compare all nodes for each of its jobs.
     choices: BTreeMap<(GroupId, usize), (u32, Option<NodeChoice>)>,
+    unserved: UnservedJobs<'a>,
     pub(super) quotas: QuotaRows<'a>,
     pub(super) work: u64,
 }
@@ -38,29 +50,34 @@ struct NodeChoice {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct NodeGap {
     start: u64,
-    /// The GPUs and CPUs that would idle while the job waits for its quota.
-    idled: (u64, u64),
-    /// Those that are free now. So the job stays with the node that has begun to empty for it.
+    /// The GPUs and CPUs that are free now. So the job takes a node that has begun to empty.
     free: Reverse<(u64, u64)>,
     row: usize,
     need: Amounts,
+    times: GapTimes,
 }
 
-/// Sorts `found` by kind, and returns the best `size` of each kind that has at least `min`.
-fn best_of_each_kind<T: Ord>(found: Vec<(NodeKind, T)>, min: u32, size: u32) -> impl Iterator<Item = Vec<T>> {
+/// Sorts `found` by kind if that matters, and returns the kinds that have at least `min`.
+fn of_each_kind<T>(found: Vec<(NodeKind, T)>, min: u32, by_kind: bool) -> impl Iterator<Item = Vec<T>> {
     let mut kinds: BTreeMap<NodeKind, Vec<T>> = BTreeMap::new();
     for (kind, item) in found {
-        kinds.entry(if size > 1 { kind } else { NodeKind::default() }).or_default().push(item);
+        kinds.entry(if by_kind { kind } else { NodeKind::default() }).or_default().push(item);
     }
-    kinds.into_values().filter(move |all| all.len() >= min as usize).map(move |mut all| {
+    kinds.into_values().filter(move |all| all.len() >= min as usize)
+}
+
+/// The best `size` of each kind that has at least `min`.
+fn best_of_each_kind<T: Ord>(found: Vec<(NodeKind, T)>, min: u32, size: u32) -> impl Iterator<Item = Vec<T>> {
+    of_each_kind(found, min, size > 1).map(move |mut all| {
         all.sort_unstable();
         all.truncate(size as usize);
         all
     })
 }
 
-fn gpus_and_cpus(amount: impl Fn(usize) -> u64) -> (u64, u64) {
-    ((GPUS..Amounts::default().len()).map(&amount).sum(), amount(CPUS))
+/// The numbers of GPUs and of CPUs in `amounts`, of the kinds in `need`.
+fn gpus_and_cpus(amounts: &Amounts, need: &Amounts) -> (u64, u64) {
+    ((GPUS..need.len()).filter(|&at| need[at] > 0).map(|at| amounts[at]).sum(), amounts[CPUS])
 }
 
 impl<'a, 's> PlanRooms<'a, 's> {
@@ -73,28 +90,52 @@ impl<'a, 's> PlanRooms<'a, 's> {
         let nodes = state.nodes.iter().zip(&catalog.shapes);
         let mut rows = Vec::from_iter(nodes.map(|((&node, seen), shape)| NodeRow::new(node, seen, shape.clone())));
         let mut quotas = QuotaRows::new(&state.view.policy);
-        let mut last_ends = vec![0; rows.len()];
+        let mut last_ends = vec![JobEnd::default(); rows.len()];
         for running in &state.running {
-            let until = running.planned_left_ms(state.view, now_unix_ms);
+            let (end, started_unix_ms) = (running.end(state.view, now_unix_ms), running.started_unix_ms.unwrap_or(0));
             if running.attempt.node_rank() == 0 {
-                quotas.add(running.spec, until);
+                quotas.add(running.spec, end, started_unix_ms);
             }
             if let Ok(at) = rows.binary_search_by_key(&running.node, |row| row.id) {
-                rows[at].add(&running.reservation, running.spec.requirement.is_preemptible(), until);
-                last_ends[at] = until.max(last_ends[at]);
+                rows[at].add(&running.reservation, running.spec.requirement.is_preemptible(), end, started_unix_ms);
+                last_ends[at] = end.later(last_ends[at]);
             }
         }
         for (row, last_end) in rows.iter_mut().zip(last_ends) {
             state.used.get(&row.id).into_iter().for_each(|advertised| row.add_rest(advertised, last_end));
         }
         let roomy = [false, true].map(|gpus| (0..rows.len()).filter(|&at| rows[at].may_have_room(gpus)).collect());
-        Self { state, now_unix_ms, catalog, access, rows, roomy, choices: BTreeMap::new(), quotas, work: 0 }
+        let (choices, unserved) = Default::default();
+        Self { state, now_unix_ms, catalog, access, rows, roomy, choices, unserved, quotas, work: 0 }
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.rows.binary_search_by_key(&node, |row| row.id).ok()
+    }
+
+    /// Keeps the jobs with earlier turns off the nodes of each turn, until the plan has reached it.
+    pub(super) fn close_for<'t>(&mut self, turns: impl Iterator<Item = &'t HeldTurn>) {
+        for &node in turns.flat_map(|turn| &turn.nodes) {
+            self.position(node).into_iter().for_each(|at| self.rows[at].later_turns += 1);
+        }
+    }
+
+    pub(super) fn open_for(&mut self, turn: &HeldTurn) {
+        for &node in &turn.nodes {
+            self.position(node).into_iter().for_each(|at| self.rows[at].later_turns -= 1);
+        }
+    }
+
+    fn is_open(&self, at: usize, job: &WaitingGroup, turn: Option<&HeldTurn>) -> bool {
+        let row = &self.rows[at];
+        row.later_turns == 0 || job.is_first || turn.is_some_and(|turn| turn.nodes.contains(&row.id))
     }
 
     /// Gives the job room now, if it has any that delays no kept job.
-    pub(super) fn start(&mut self, job: &WaitingGroup<'a>) -> Option<Vec<NodePlace>> {
+    pub(super) fn start(&mut self, job: &WaitingGroup<'a>, turn: Option<&HeldTurn>) -> Option<Vec<NodePlace>> {
         let spec = job.spec;
-        let most = self.quotas.nodes_allowed(job, self.now_unix_ms)?;
+        let end = self.end_for_backfill(job);
+        let most = self.quotas.nodes_allowed(job, end, self.now_unix_ms)?;
         let roomy = &self.roomy[usize::from(spec.requirement.gpus > 0)];
         if roomy.is_empty() {
             return None;
@@ -103,7 +144,7 @@ impl<'a, 's> PlanRooms<'a, 's> {
         let able = self.catalog.able_nodes(spec);
         let mut found = Vec::new();
         for &at in roomy {
-            let (Some(able), row) = (&able[at], &self.rows[at]) else { continue };
+            let (Some(able), row, true) = (&able[at], &self.rows[at], self.is_open(at, job, turn)) else { continue };
             if self.choices.get(&(job.group, at)).is_none_or(|(revision, _)| *revision != row.revision) {
                 self.choices.insert((job.group, at), (row.revision, self.choice(job, row, able)));
             }
@@ -111,25 +152,32 @@ impl<'a, 's> PlanRooms<'a, 's> {
         }
         let kinds = best_of_each_kind(found, spec.node_count().min, most);
         let best = kinds.min_by_key(|nodes| (Reverse(nodes.len()), nodes.last().copied()))?;
-        let until = planned_ms(self.state.view, job.group, spec);
-        self.quotas.add(spec, until);
+        let end = end_of_new(self.state.view, job.group, spec);
+        self.quotas.add(spec, end, self.now_unix_ms);
         let places = best.into_iter().filter_map(|(_, at)| {
             let place = self.choices.remove(&(job.group, at))?.1?.place;
-            self.rows[at].add(&place.reservation, spec.requirement.is_preemptible(), until);
+            self.rows[at].add(&place.reservation, spec.requirement.is_preemptible(), end, self.now_unix_ms);
             Some(place)
         });
         Some(places.collect())
     }
 
+    fn end_for_backfill(&self, job: &WaitingGroup<'a>) -> JobEnd {
+        let end = end_of_new(self.state.view, job.group, job.spec);
+        let is_unknown = if job.spec.requirement.gpus > 0 { end.is_guess } else { end.latest == FOREVER };
+        if is_unknown { JobEnd::at(FOREVER) } else { end }
+    }
+
     fn choice(&self, job: &WaitingGroup<'a>, row: &NodeRow, able: &AbleNode) -> Option<NodeChoice> {
         let (view, requirement) = (self.state.view, &job.spec.requirement);
         let (reservation, preempts) = row.reserve(requirement)?;
-        let leaves_gpus_usable = || {
-            let kept = view.kept_for_gpus(row.id, requirement, &row.used);
-            preempts || row.seen.capacity.lacks_beside(requirement, &row.used, &kept).is_empty()
-        };
+        let for_gpus = view.kept_for_gpus(row.id, requirement, &row.used);
+        let leaves_gpus_usable =
+            || preempts || row.seen.capacity.lacks_beside(requirement, &row.used, &for_gpus).is_empty();
+        let mut taken = reservation.clone();
+        taken.add(&for_gpus);
         // The worker of a planned job decides about that itself, because it knows the exceptions.
-        let is_possible = (requirement.is_preemptible() || row.has_gap_for(&reservation, longest_ms(job.spec)))
+        let is_possible = (requirement.is_preemptible() || row.admits(&taken, self.end_for_backfill(job)))
             && (job.spec.is_planned() || leaves_gpus_usable())
             && self.access(job, row, able) == NodeAccess::Now;
         is_possible.then(|| NodeChoice {
@@ -158,76 +206,143 @@ impl<'a, 's> PlanRooms<'a, 's> {
         self.state.view.is_booked_against(self.now_unix_ms.saturating_add(start), row.id, (job.group, job.spec))
     }
 
-    /// Keeps the first gap of a job that cannot start now. `None` if it has none, and so keeps nothing.
-    pub(super) fn keep(&mut self, job: &WaitingGroup<'a>) -> Option<KeptGap> {
-        let (gaps, waits_for_quota) = self.first_gap(job)?;
-        let start = gaps.first()?.start;
-        let until = start.saturating_add(planned_ms(self.state.view, job.group, job.spec));
-        let backfill_max = self.state.view.wait_ms(BACKFILL_MAX);
-        self.quotas.keep(job, (start, until), backfill_max);
-        // GPUs must not idle for days because the project of a job has used its quota up.
-        let gaps = if waits_for_quota && start >= backfill_max { Vec::new() } else { gaps };
-        for gap in &gaps {
-            let row = &mut self.rows[gap.row];
-            let timeline = &mut row.timeline;
-            if timeline.load_at(0)[MEMORY].saturating_add(gap.need[MEMORY]) > timeline.limit[MEMORY] {
-                // Jobs that ask for no memory use some too, so none may run into this start.
-                let mut all_cpus = Amounts::default();
-                all_cpus[CPUS] = timeline.limit[CPUS];
-                timeline.add(&all_cpus, start, start.saturating_add(1));
-            }
-            timeline.add(&gap.need, start, until);
-            timeline.backfill_max = backfill_max;
-            row.revision += 1;
+    /// Remembers a job that has got neither a start nor a turn, if it only waits for running jobs on nodes. `kept` has
+    /// the position of its gap in the plan, and the number of jobs in its way.
+    pub(super) fn note_unserved(&mut self, job: &WaitingGroup<'a>, kept: Option<(usize, u64)>, may_get_turn: bool) {
+        if self.quotas.gap(job.spec, 0).is_none_or(|(times, _)| times.expected > 0) {
+            return;
         }
-        Some(KeptGap {
-            nodes: gaps.iter().map(|gap| self.rows[gap.row].id).collect(),
-            start_ms: start,
-            needs_room: !waits_for_quota || gaps.iter().any(|gap| gap.idled != (0, 0)),
-        })
+        let able = self.catalog.able_nodes(job.spec);
+        let will_fit = |(at, row): (usize, &NodeRow)| {
+            let (able, for_gpus) = (able[at].as_ref()?, self.left_for_gpus(job, at, &row.used));
+            let has_room = able.needs.iter().any(|need| row.timeline.will_fit(&sum(need, &for_gpus)));
+            (has_room && self.may_keep(job, row, able)).then_some((able.kind, at))
+        };
+        let found = self.rows.iter().enumerate().filter_map(will_fit).collect();
+        let (size, mut nodes) = (job.spec.node_count().min, vec![false; self.rows.len()]);
+        of_each_kind(found, size, size > 1).flatten().for_each(|at| nodes[at] = true);
+        self.work += self.rows.len() as u64;
+        let has_gpus = job.spec.requirement.gpus > 0;
+        let (kept, fits_one_slot) = (kept.map(|(at, _)| at), kept.is_some_and(|(_, jobs)| jobs == 1));
+        self.unserved.add(UnservedJob {
+            group: job.group,
+            user: &job.spec.user,
+            kept,
+            has_gpus,
+            fits_one_slot,
+            may_get_turn,
+            nodes,
+        });
     }
 
-    /// The gaps on enough nodes of one kind, and whether a quota decides their start.
-    fn first_gap(&mut self, job: &WaitingGroup<'a>) -> Option<(Vec<NodeGap>, bool)> {
+    /// The groups that get a turn because `job` starts at these places, with their kept gaps. To backfill passes nobody.
+    pub(super) fn pass(&mut self, job: &WaitingGroup<'a>, places: &[NodePlace]) -> Vec<(GroupId, Option<usize>)> {
+        let requirement = &job.spec.requirement;
+        let mut rows = places.iter().filter_map(|place| self.position(place.node));
+        let passes = !requirement.is_preemptible() && rows.any(|at| !self.rows[at].timeline.keeps_room());
+        if passes { self.unserved.pass(&job.spec.user, requirement.gpus > 0) } else { Vec::new() }
+    }
+
+    /// Keeps the first gap of a job that cannot start now, or that on the nodes of its turn. `None` if it has none, and so
+    /// keeps nothing. Also returns whether room now idles for it that no earlier job could use.
+    pub(super) fn keep(&mut self, job: &WaitingGroup<'a>, turn: Option<&HeldTurn>) -> Option<(KeptGap, bool)> {
+        let view = self.state.view;
+        let backfilled = turn.map_or(u64::MAX, |turn| turn.since_unix_ms.saturating_add(view.wait_ms(PREPARED_WITHIN)));
+        let (of_quota, has_unclaimed_quota) = self.quotas.gap(job.spec, backfilled)?;
+        let own = turn.map(|turn| &turn.nodes).filter(|nodes| !nodes.is_empty() && !is_injected(InjectedBug::MoveTurn));
+        let on_own =
+            own.and_then(|nodes| self.gaps(job, (of_quota, backfilled), |it, at| nodes.contains(&it.rows[at].id)));
+        let has_nodes = on_own.is_some();
+        let mut gaps = on_own.or_else(|| self.gaps(job, (of_quota, backfilled), |it, at| it.is_open(at, job, turn)))?;
+        let mut times = gaps.iter().fold(of_quota, |times, gap| times.and(gap.times));
+        let backfill_max = view.wait_ms(BACKFILL_MAX);
+        let waits_for_quota = of_quota.expected > 0;
+        let idles_room =
+            if waits_for_quota { has_unclaimed_quota } else { gaps.iter().any(|gap| self.idles_room(job, gap)) };
+        // GPUs must not idle for days because the project of a job has used its quota up.
+        if waits_for_quota && !has_nodes && !((idles_room || turn.is_some()) && times.latest <= backfill_max) {
+            gaps.clear();
+        }
+        times.backfill = times.backfill.min(backfill_max);
+        self.quotas.keep(job, times);
+        for gap in &gaps {
+            let row = &mut self.rows[gap.row];
+            if job.spec.requirement.gpu_share().is_some() {
+                // It may have enough memory before a whole card is free.
+                times.backfill = times.backfill.min(row.first_share_end);
+            }
+            row.timeline.keep(&gap.need, times);
+            row.revision += 1;
+        }
+        let nodes = gaps.iter().map(|gap| self.rows[gap.row].id).collect();
+        Some((
+            KeptGap {
+                nodes,
+                expected_ms: times.expected,
+                latest_ms: times.latest,
+                backfill_ms: times.backfill,
+                jobs_in_the_way: times.jobs,
+            },
+            idles_room,
+        ))
+    }
+
+    fn left_for_gpus(&self, job: &WaitingGroup<'a>, at: usize, used: &Reservation) -> Amounts {
+        without_cards(&self.state.view.kept_for_gpus(self.rows[at].id, &job.spec.requirement, used))
+    }
+
+    fn idles_room(&self, job: &WaitingGroup<'a>, gap: &NodeGap) -> bool {
+        let has_gpus = job.spec.requirement.gpus > 0;
+        let (gpus, cpus) = gpus_and_cpus(&self.rows[gap.row].timeline.unclaimed(), &gap.need);
+        (if has_gpus { gpus > 0 } else { cpus > self.left_for_gpus(job, gap.row, &self.rows[gap.row].used)[CPUS] })
+            && !self.unserved.wait_for(has_gpus, gap.row)
+    }
+
+    /// The best gaps on enough nodes of one kind, among the rows that `is_wanted` accepts.
+    fn gaps(
+        &mut self,
+        job: &WaitingGroup<'a>,
+        (of_quota, backfilled_unix_ms): (GapTimes, u64),
+        is_wanted: impl Fn(&Self, usize) -> bool,
+    ) -> Option<Vec<NodeGap>> {
         let able = self.catalog.able_nodes(job.spec);
         let nodes = able.iter().enumerate().filter_map(|(at, able)| Some((at, able.as_ref()?)));
-        let nodes = Vec::from_iter(nodes.filter(|&(at, able)| self.may_keep(job, &self.rows[at], able)));
+        let nodes =
+            Vec::from_iter(nodes.filter(|&(at, able)| is_wanted(self, at) && self.may_keep(job, &self.rows[at], able)));
+        self.work += nodes.len() as u64;
+        let gap_on = |&(at, able): &(usize, &AbleNode<'a>)| {
+            let gaps = able.needs.iter().filter_map(|need| self.gap(job, (at, need), of_quota, backfilled_unix_ms));
+            Some((able.kind, gaps.min()?))
+        };
         let size = job.spec.node_count().min.max(1);
-        let mut from = SOON;
-        loop {
-            self.work += nodes.len() as u64;
-            let open_from = self.quotas.first_gap(job.spec, from)?;
-            let waits_for_quota = from < open_from;
-            let gap_on = |&(at, able): &(usize, &AbleNode<'a>)| {
-                let gaps = able.needs.iter().filter_map(|need| self.gap(job, (at, need), open_from, waits_for_quota));
-                Some((able.kind, gaps.min()?))
-            };
-            let kinds = best_of_each_kind(nodes.iter().filter_map(gap_on).collect(), size, size);
-            let best = kinds.min_by_key(|gaps| gaps.last().copied())?;
-            from = best.last()?.start;
-            if from == open_from {
-                return Some((best, waits_for_quota));
-            }
-        }
+        best_of_each_kind(nodes.iter().filter_map(gap_on).collect(), size, size).min_by_key(|gaps| gaps.last().copied())
     }
 
     /// A card that no job has may still lack free memory, because another program uses it. That has no known end.
     fn may_keep(&self, job: &WaitingGroup<'a>, row: &NodeRow, able: &AbleNode) -> bool {
-        let looks_free = able.needs.iter().any(|need| row.timeline.free_until(need, 0) > 0);
+        let looks_free = able.needs.iter().any(|need| row.timeline.fits(need));
         let is_stuck =
             looks_free && !self.state.settling.contains(&row.id) && row.reserve(&job.spec.requirement).is_none();
         !is_stuck && self.access(job, row, able) != NodeAccess::Never
     }
 
     /// No room is kept behind a booking, because that would keep the jobs of its holder out.
-    fn gap(&self, job: &WaitingGroup<'a>, (at, need): (usize, &Amounts), from: u64, idles: bool) -> Option<NodeGap> {
-        let row = &self.rows[at];
-        let timeline = &row.timeline;
-        let start = timeline.first_gap(need, from, longest_ms(job.spec)).filter(|&it| !self.is_booked(job, row, it))?;
-        let (now, then) = (timeline.load_at(0), timeline.load_at(start));
-        let idled =
-            |at: usize| if idles { then[at].saturating_add(need[at]).saturating_sub(now[at]).min(need[at]) } else { 0 };
-        let free = |at: usize| if need[at] > 0 { timeline.limit[at].saturating_sub(now[at]) } else { 0 };
-        Some(NodeGap { start, idled: gpus_and_cpus(idled), free: Reverse(gpus_and_cpus(free)), row: at, need: *need })
+    fn gap(
+        &self,
+        job: &WaitingGroup<'a>,
+        (at, need): (usize, &Amounts),
+        of_quota: GapTimes,
+        backfilled_unix_ms: u64,
+    ) -> Option<NodeGap> {
+        let (view, row) = (self.state.view, &self.rows[at]);
+        let mut times = row.timeline.gap(&sum(need, &self.left_for_gpus(job, at, &row.used)), backfilled_unix_ms)?;
+        if self.left_for_gpus(job, at, &Reservation::default()) != Amounts::default() {
+            // It must leave more when further GPUs become free.
+            times.latest = FOREVER;
+        }
+        let start = times.expected.max(of_quota.expected);
+        let free = Reverse(gpus_and_cpus(&row.timeline.unclaimed(), need));
+        let rank = start + view.wait_ms(DELAY_PER_GUESS) * times.guesses.saturating_sub(1);
+        (!self.is_booked(job, row, start)).then_some(NodeGap { start: rank, free, row: at, need: *need, times })
     }
 }

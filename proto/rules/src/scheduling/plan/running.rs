@@ -8,24 +8,23 @@ use proto::model::gpus::card_of;
 use proto::model::id::{AttemptId, GroupId, NodeId};
 use proto::model::job::GroupSpec;
 
-use super::timeline::{FOREVER, SOON};
+use super::timeline::{FOREVER, JobEnd, SOON};
 use crate::cluster::view::View;
 
-/// A job without a timeout is planned to run for as long again as it has run, and at least for this time. With a shorter
-/// guess, each young job would look like the next room, and reservations would wander from node to node.
+/// A job of which nothing is known is expected to run for as long again as it has run, and at least for this time.
 const GUESS_MIN: Duration = Duration::from_hours(12);
 
 /// An attempt, or a rank of one, that runs or is being prepared.
 #[derive(Clone, Debug)]
-pub(crate) struct RunningAttempt<'a> {
-    pub(crate) attempt: AttemptId,
-    pub(crate) spec: &'a GroupSpec,
-    pub(crate) node: NodeId,
-    pub(crate) reservation: Reservation,
+pub struct RunningAttempt<'a> {
+    pub attempt: AttemptId,
+    pub spec: &'a GroupSpec,
+    pub node: NodeId,
+    pub reservation: Reservation,
     /// `None` while it is being prepared.
-    pub(crate) started_unix_ms: Option<u64>,
+    pub started_unix_ms: Option<u64>,
     /// When its timeout, or the grace period of its stop, is over. A preparation delays that.
-    pub(crate) latest_end_unix_ms: Option<u64>,
+    pub latest_end_unix_ms: Option<u64>,
 }
 
 impl<'a> RunningAttempt<'a> {
@@ -49,13 +48,10 @@ impl<'a> RunningAttempt<'a> {
         Some(Self { attempt, spec, node, reservation: Reservation::default(), started_unix_ms, latest_end_unix_ms })
     }
 
-    /// The milliseconds for which the plan counts it from now on.
-    pub(super) fn planned_left_ms(&self, view: &View, now_unix_ms: u64) -> u64 {
-        match self.latest_end_unix_ms {
-            Some(FOREVER) => FOREVER,
-            Some(end) => end.saturating_sub(now_unix_ms).max(SOON),
-            None => guess_left_ms(view, self.attempt.job.group, self.spec, self.elapsed_ms(now_unix_ms)),
-        }
+    pub(super) fn end(&self, view: &View, now_unix_ms: u64) -> JobEnd {
+        let left_ms = |end: u64| if end == FOREVER { FOREVER } else { end.saturating_sub(now_unix_ms).max(SOON) };
+        let latest = self.latest_end_unix_ms.map_or(FOREVER, left_ms);
+        end_of(view, (self.attempt.job.group, self.spec), self.elapsed_ms(now_unix_ms), latest)
     }
 
     pub(crate) fn elapsed_ms(&self, now_unix_ms: u64) -> u64 {
@@ -63,22 +59,27 @@ impl<'a> RunningAttempt<'a> {
     }
 }
 
-/// The milliseconds for which a job of `spec` can hold its room, or [`FOREVER`].
-pub(super) fn longest_ms(spec: &GroupSpec) -> u64 {
-    spec.longest_s().map_or(FOREVER, |seconds| seconds.saturating_mul(1_000))
-}
-
-/// The milliseconds for which the plan counts a job from its start on.
-pub(super) fn planned_ms(view: &View, group: GroupId, spec: &GroupSpec) -> u64 {
-    if spec.timeout_s > 0 { longest_ms(spec) } else { guess_left_ms(view, group, spec, 0) }
-}
-
-fn guess_left_ms(view: &View, group: GroupId, spec: &GroupSpec, elapsed_ms: u64) -> u64 {
-    if spec.stays() {
-        return FOREVER;
+/// The end of a job that starts now.
+pub(super) fn end_of_new(view: &View, group: GroupId, spec: &GroupSpec) -> JobEnd {
+    let latest = spec.longest_s().map_or(FOREVER, |seconds| seconds.saturating_mul(1_000));
+    // Workers choose among the jobs that they pull, and know only timeouts.
+    if spec.requirement.gpus == 0 && latest < FOREVER {
+        JobEnd::at(latest)
+    } else {
+        end_of(view, (group, spec), 0, latest)
     }
+}
+
+/// A job is expected to run as long as the longest completed one of its array, or else until its timeout.
+fn end_of(view: &View, (group, spec): (GroupId, &GroupSpec), elapsed_ms: u64, latest: u64) -> JobEnd {
     let learned_ms = view.groups.get(&group).map_or(0, |live| live.longest_run_ms);
-    if elapsed_ms < learned_ms { learned_ms - elapsed_ms } else { elapsed_ms.max(view.wait_ms(GUESS_MIN)) }
+    if elapsed_ms < learned_ms {
+        JobEnd { expected: latest.min(learned_ms - elapsed_ms), latest, is_guess: false }
+    } else if latest < FOREVER || spec.stays() {
+        JobEnd::at(latest)
+    } else {
+        JobEnd { expected: elapsed_ms.max(view.wait_ms(GUESS_MIN)), latest, is_guess: true }
+    }
 }
 
 /// The attempts that run according to the log, with their nodes.

@@ -335,7 +335,7 @@ fn abreast(Demand { user, requirement, .. }: &Demand, planned: &Reservation, wor
     u64::from(cpu_milli / requirement.cpu_milli.max(1)).min(bytes.checked_div(requirement.memory.0).unwrap_or(u64::MAX))
 }
 
-/// Sort key of a demand, in the order of [`crate::scheduling::order::QueueTurn`].
+/// Sort key of a demand, in the order of [`crate::scheduling::order::QueueRank`].
 ///
 /// For a user, the recent jobs of this node count too, because some are too short for the log. Among equal priorities,
 /// the project that has used less of this node comes first.

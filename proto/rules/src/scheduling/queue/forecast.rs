@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::cluster::turns::use_turn;
 use proto::model::id::{AttemptId, GroupId, JobId, NodeId};
 use proto::model::job::GroupSpec;
 use proto::model::time::millis;
@@ -12,9 +13,10 @@ use proto::sweep::Definition;
 use super::holders::{learned_ms, likely_end};
 use super::{Basis, Moment, PlannedRun, QueueInputs};
 use crate::cluster::view::{NodeView, View};
-use crate::scheduling::order::{NOT_SENIOR, job_cost};
 use crate::scheduling::plan::running::RunningAttempt;
-use crate::scheduling::plan::{NodeAccess, NodeCatalog, NodePlace, Plan, PlanState, PlannedRoom, WaitingGroup, plan};
+use crate::scheduling::plan::{
+    FOREVER, NodeAccess, NodeCatalog, NodePlace, Plan, PlanState, PlannedRoom, WaitingGroup, plan,
+};
 
 /// Limits of one forecast: the number of plans, and the sum of their work. The second is about 20 ms.
 const PLANS_MAX: usize = 800;
@@ -63,12 +65,11 @@ struct Forecast<'a> {
 }
 
 impl<'a> ForecastGroup<'a> {
-    fn new(view: &'a View, now_unix_ms: u64, group: GroupId, count: u64) -> Option<Self> {
+    fn new(view: &'a View, group: GroupId, count: u64) -> Option<Self> {
         let (live, spec) = view.groups.get(&group).zip(view.spec(group))?;
-        let last_turn_unix_ms = view.policy.turns_of(&spec.user).of(now_unix_ms, job_cost(spec));
         let of_sweep = || Definition::of(spec).filter(|_| live.record.edited_limit().is_none())?.max_concurrent;
         Some(Self {
-            waiting: WaitingGroup::of(view, group, count, last_turn_unix_ms)?,
+            waiting: WaitingGroup::of(view, group, count)?,
             limit: live.record.array_limit().or_else(of_sweep).map(u64::from),
             waits_for: spec.after.iter().filter(|it| !view.has_outcome(it.on)).map(|it| it.on.group).collect(),
             found: GroupForecast::default(),
@@ -87,11 +88,11 @@ pub(super) fn forecast(
         return BTreeMap::new();
     }
     let later_nodes = with_free_gpu_memory(view, running);
-    let groups = waiting.iter().filter_map(|(&group, &count)| ForecastGroup::new(view, now_unix_ms, group, count));
+    let groups = waiting.iter().filter_map(|(&group, &count)| ForecastGroup::new(view, group, count));
     let mut forecast = Forecast::new(view, now_unix_ms, (running, inputs), groups.collect());
     let mut catalog = NodeCatalog::new(view, now_unix_ms);
     forecast.list_waiting(false);
-    let bound = forecast.bound(&mut catalog);
+    let bounds = forecast.bounds(&mut catalog);
     let mut work = 0;
     for number in 0..PLANS_MAX {
         // One long array of short jobs without GPUs must not use up all plans.
@@ -99,14 +100,15 @@ pub(super) fn forecast(
         let plan = plan(&forecast.state, forecast.unix_ms(), &mut catalog, &|_, _| NodeAccess::Now);
         work += plan.work;
         let is_last = number + 1 == PLANS_MAX || work >= WORK_MAX;
-        forecast.follow(&plan, is_last);
-        let Some(next) = forecast.next_change(&plan).filter(|_| !is_last && forecast.has_open_questions()) else {
+        let has_started = plan.jobs.iter().any(|job| matches!(job.room, PlannedRoom::Now(_)));
+        forecast.follow(plan, is_last);
+        let Some(next) = forecast.next_change(has_started).filter(|_| !is_last && forecast.has_open_questions()) else {
             break;
         };
         forecast.advance(next);
         forecast.state.nodes = &later_nodes;
     }
-    if let Some((at, start_ms)) = bound {
+    for (at, start_ms) in bounds {
         let found = &mut forecast.groups[at].found;
         if found.start.is_some_and(|start| start.in_ms == start_ms) {
             (found.start, found.is_bound) = (Some(Moment { in_ms: start_ms, basis: Basis::Timeouts }), true);
@@ -132,6 +134,9 @@ impl<'a> Forecast<'a> {
         groups: Vec<ForecastGroup<'a>>,
     ) -> Self {
         let mut state = PlanState::new(view, now_unix_ms, groups.iter().map(|group| group.waiting).collect());
+        let logged = state.waiting.iter().filter_map(|job| Some(view.groups.get(&job.group)?.record.turns(job.group)));
+        state.turns = logged.flatten().collect();
+        state.turns.sort_unstable();
         // An attempt without a reservation only stores its results.
         state.running = running.iter().filter(|it| it.reservation.cpu_milli > 0).cloned().collect();
         let silent = view.nodes.iter().filter(|(node, _)| !inputs.leases.contains_key(node));
@@ -178,39 +183,28 @@ impl<'a> Forecast<'a> {
         }
     }
 
-    /// The position of the group whose start is a bound, and that start. It must be the first for which room is kept,
-    /// even if no job without a timeout ever ends, and no other job may be able to come before it.
-    fn bound(&mut self, catalog: &mut NodeCatalog<'a>) -> Option<(usize, u64)> {
+    /// The positions of the groups whose starts are bounds, with these starts. Such a job holds a turn in the log, and
+    /// timeouts alone free its nodes. Only a job that was put first can come before it.
+    fn bounds(&mut self, catalog: &mut NodeCatalog<'a>) -> Vec<(usize, u64)> {
         let likely = self.state.running.clone();
         for running in &mut self.state.running {
-            running.latest_end_unix_ms = running.started_unix_ms.and(running.latest_end_unix_ms).or(Some(u64::MAX));
+            running.latest_end_unix_ms = running.started_unix_ms.and(running.latest_end_unix_ms);
         }
         let latest = plan(&self.state, self.begin_unix_ms, catalog, &|_, _| NodeAccess::Now);
         self.state.running = likely;
-        let first = latest.jobs.first().filter(|job| job.senior_since_unix_ms != NOT_SENIOR)?;
-        let gap = match &first.room {
-            PlannedRoom::Kept(gap) if !gap.nodes.is_empty() => gap,
-            _ => return None,
-        };
-        let (at, own) = (self.positions[first.waiting], &self.state.waiting[first.waiting]);
-        let since_unix_ms = first.senior_since_unix_ms;
-        let stays_senior =
-            own.last_start_unix_ms == 0 && self.view.senior_at(since_unix_ms, false) <= self.begin_unix_ms;
-        let stays_behind = |other: &ForecastGroup| {
-            let job = &other.waiting;
-            let is_own = job.spec.user == own.spec.user;
-            let is_younger =
-                since_unix_ms <= job.waits_since_unix_ms() && (!is_own || job.spec.priority <= own.spec.priority);
-            job.group == own.group
-                || job.spec.requirement.is_preemptible()
-                || (own.is_first && !job.is_first)
-                || (is_younger && job.is_first == own.is_first && (!is_own || stays_senior))
-        };
-        self.groups.iter().all(stays_behind).then_some((at, gap.start_ms))
+        let bounds = latest.jobs.iter().filter_map(|job| {
+            let (PlannedRoom::Kept(gap), at) = (&job.room, self.positions[job.waiting]) else { return None };
+            let is_logged = job.turn.is_some_and(|turn| self.state.turns.get(turn) == latest.turns.get(turn));
+            let may_pass = |(other, it): (usize, &ForecastGroup)| other != at && it.waiting.is_first;
+            let is_bound = is_logged && !gap.nodes.is_empty() && gap.latest_ms < FOREVER;
+            (is_bound && !self.groups.iter().enumerate().any(may_pass)).then_some((at, gap.latest_ms))
+        });
+        bounds.collect()
     }
 
     /// Starts the jobs of a plan. After the last one, the kept gaps stand for the starts.
-    fn follow(&mut self, plan: &Plan, is_last: bool) {
+    fn follow(&mut self, plan: Plan, is_last: bool) {
+        self.state.turns = plan.turns;
         for job in &plan.jobs {
             let at = self.positions[job.waiting];
             let found = &mut self.groups[at].found;
@@ -219,19 +213,17 @@ impl<'a> Forecast<'a> {
                 self.ordered += 1;
             }
             match &job.room {
-                PlannedRoom::Now(places) => self.start(at, places, job.is_in_turn),
+                PlannedRoom::Now(places) => self.start(at, places),
                 PlannedRoom::Kept(gap) if is_last => {
-                    found.start.get_or_insert(Moment {
-                        in_ms: self.now.in_ms.saturating_add(gap.start_ms),
-                        basis: Basis::Age,
-                    });
+                    let basis = self.now.basis.max(if gap.latest_ms < FOREVER { Basis::Estimate } else { Basis::Age });
+                    found.start.get_or_insert(Moment { in_ms: self.now.in_ms.saturating_add(gap.expected_ms), basis });
                 }
                 PlannedRoom::Kept(_) => {}
             }
         }
     }
 
-    fn start(&mut self, at: usize, places: &[NodePlace], is_in_turn: bool) {
+    fn start(&mut self, at: usize, places: &[NodePlace]) {
         let job = self.groups[at].waiting;
         let (spec, now_unix_ms) = (job.spec, self.unix_ms());
         let has_gpus = spec.requirement.gpus > 0;
@@ -239,18 +231,11 @@ impl<'a> Forecast<'a> {
         let start = Moment { basis: bases.fold(self.now.basis, Basis::max), ..self.now };
         let duration = self.likely_duration(job.group, spec);
         let end = Moment { in_ms: start.in_ms.saturating_add(duration.in_ms), basis: start.basis.max(duration.basis) };
-        if is_in_turn
-            && !spec.requirement.is_preemptible()
-            && self.view.has_waited(now_unix_ms, job.waits_since_unix_ms())
-        {
-            let equal = self.groups.iter_mut().map(|group| &mut group.waiting);
-            let equal = equal.filter(|other| other.spec.user == spec.user && job_cost(other.spec) == job_cost(spec));
-            equal.for_each(|other| other.last_turn_unix_ms = now_unix_ms);
-        }
+        use_turn(&mut self.state.turns, job.group, places[0].node);
         self.begun.insert(job.group);
         let group = &mut self.groups[at];
         group.waiting.count -= 1;
-        group.waiting.last_start_unix_ms = now_unix_ms;
+        group.waiting.has_begun = true;
         group.found.start.get_or_insert(start);
         if group.found.runs.len() < RUNS_MAX {
             let end_ms = Some(end.in_ms).filter(|&ms| ms < u64::MAX);
@@ -283,7 +268,7 @@ impl<'a> Forecast<'a> {
         let timeout_ms = spec.longest_s().map(|seconds| seconds.saturating_mul(1_000));
         let learned_ms = learned_ms(self.view, group).filter(|&ms| timeout_ms.is_none_or(|timeout_ms| ms < timeout_ms));
         match (learned_ms, timeout_ms) {
-            (Some(in_ms), _) => Moment { in_ms, basis: Basis::Age },
+            (Some(in_ms), _) => Moment { in_ms, basis: Basis::Estimate },
             (None, Some(in_ms)) => Moment { in_ms, basis: Basis::Timeouts },
             (None, None) if spec.stays() => Moment::NEVER,
             (None, None) => {
@@ -301,13 +286,12 @@ impl<'a> Forecast<'a> {
 
     /// The next time at which the plan can differ. This also lets the groups wait whose predecessors have ended. They
     /// come a moment after the jobs that were ready, as they do in reality.
-    fn next_change(&mut self, plan: &Plan) -> Option<Moment> {
+    fn next_change(&mut self, has_started: bool) -> Option<Moment> {
         let now_unix_ms = self.unix_ms();
         // A start brings the next job of its user forward, and the coordinator plans again at once.
-        let has_started = plan.jobs.iter().any(|job| matches!(job.room, PlannedRoom::Now(_)));
         let at_once = (self.release_followers() || has_started).then_some(now_unix_ms + 1);
         let bookings = self.view.policy.bookings.values().flat_map(|it| [it.from_unix_ms, it.until_unix_ms]);
-        let times = bookings.chain(plan.changes_at_unix_ms).chain(at_once).filter(|&at| now_unix_ms < at);
+        let times = bookings.chain(at_once).filter(|&at| now_unix_ms < at);
         let moments = times.map(|at| Moment { in_ms: at - self.begin_unix_ms, ..self.now });
         let ends = self.ends.iter().map(|end| Moment { in_ms: end.in_ms.max(self.now.in_ms + 1), ..*end });
         moments.chain(ends).filter(|it| it.in_ms < u64::MAX).min_by_key(|it| (it.in_ms, std::cmp::Reverse(it.basis)))

@@ -70,8 +70,8 @@ pub(super) fn likely_end(
     let is_earlier = |moment: &Moment| latest_ms.is_none_or(|latest_ms| moment.in_ms < latest_ms);
     let reported = inputs.left_ms.get(&job).map(|&in_ms| Moment { in_ms, basis: Basis::Progress });
     let learned_ms = learned_ms(view, job.group).and_then(|ms| ms.checked_sub(elapsed_ms));
-    let learned = learned_ms.map(|in_ms| Moment { in_ms, basis: Basis::Age });
-    let basis = if running.started_unix_ms.is_some() { Basis::Timeouts } else { Basis::Age };
+    let learned = learned_ms.map(|in_ms| Moment { in_ms, basis: Basis::Estimate });
+    let basis = if running.started_unix_ms.is_some() { Basis::Timeouts } else { Basis::Estimate };
     let as_long_again = Moment { in_ms: elapsed_ms.max(GUESS_MIN_MS), basis: Basis::Age };
     (reported.or(learned).filter(is_earlier))
         .or(latest_ms.map(|in_ms| Moment { in_ms, basis }))

@@ -32,7 +32,9 @@ pub enum Basis {
     Timeouts,
     /// The progress that jobs have reported.
     Progress,
-    /// The time for which jobs, or others of their array, have run so far.
+    /// The completed jobs of an array, or a timeout that has not begun.
+    Estimate,
+    /// Only the time for which jobs have run so far. It orders the queue, but is no time to show.
     Age,
 }
 

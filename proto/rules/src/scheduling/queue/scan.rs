@@ -14,7 +14,7 @@ use proto::model::job::{GroupSpec, JobState};
 use proto::sweep::is_sweep;
 
 use crate::cluster::view::View;
-use crate::scheduling::order::OwnTurn;
+use crate::scheduling::order::OwnRank;
 use crate::scheduling::plan::FRONT;
 
 /// Number of groups in one slice, which takes about a millisecond.
@@ -55,7 +55,7 @@ pub(super) struct ListRank {
     is_preemptible: bool,
     is_first: Reverse<bool>,
     share: u64,
-    pub(super) own: OwnTurn,
+    pub(super) own: OwnRank,
 }
 
 impl ListRank {
@@ -65,7 +65,7 @@ impl ListRank {
             is_preemptible,
             is_first: Reverse(view.is_first(group)),
             share: view.share_of(now_unix_ms, &view.ledger, &spec.user, is_preemptible),
-            own: view.own_turn(now_unix_ms, group, spec.priority, view.last_start_unix_ms(group)),
+            own: OwnRank::new(group, spec.priority, view.has_begun(group)),
         }
     }
 }
@@ -161,7 +161,7 @@ impl QueueScan {
         if shared.waiting > 0 {
             self.waiting_jobs += shared.waiting;
             self.sweeps.extend(shared.is_sweep.then_some(group));
-            let own = view.own_turn(now_unix_ms, group, shared.rank.own.priority.0, live.last_start_unix_ms);
+            let own = OwnRank::new(group, shared.rank.own.priority.0, live.has_begun);
             let rank = ListRank { own, ..shared.rank };
             let is_ready = shared.is_plainly_ready || spec().is_some_and(|spec| is_ready(view, live, spec));
             if is_ready {

@@ -4,13 +4,14 @@ use proto::cluster::edits::JobEdit;
 use proto::cluster::group_kind::not_begun;
 use proto::cluster::message::{Accepting, Advert};
 use proto::cluster::reserved::ReservedRoom;
+use proto::cluster::turns::{HeldTurn, turns_event};
 use proto::history::record::{AttemptRecord, Record, RecordKey};
 use proto::model::capacity::{Capacity, Gpu};
 use proto::model::job::{Dependency, IndexRanges, Trigger};
 use proto::model::round::NodeCount;
 use proto::model::size::ByteSize;
 use proto::model::time::Timestamp;
-use proto::people::{BookedFor, LastTurns};
+use proto::people::BookedFor;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -92,6 +93,13 @@ impl QueueLab {
         self.view.nodes.get_mut(&node).unwrap().reserved.push(ReservedRoom { job: job(number), gpus: uuids(gpus) });
     }
 
+    /// The log says that the group has had its turn on `node` for an hour.
+    fn holds_turn(&mut self, number: u8, node: NodeId) {
+        let turn = HeldTurn { since_unix_ms: NOW - HOUR, group: group(number), nodes: vec![node] };
+        let event = turns_event(group(number), &[turn]);
+        proto::history::record::apply_event(crate::test_support::stamp_at(5), &event, &mut self.view);
+    }
+
     fn listed(&self, limit: usize, filter: QueueFilter) -> Queue {
         let mut scan = QueueScan::new(limit, filter);
         while !scan.step(&self.view, NOW) {}
@@ -117,6 +125,7 @@ fn a_small_job_waits_behind_kept_gpus_unless_it_ends_in_time_and_within_twelve_h
     lab.waits(101, wants("bob", 4, 10));
     lab.waits(4, wants("dan", 1, 12));
     lab.waits(5, wants("fay", 1, 13));
+    lab.holds_turn(101, ME);
     lab.reserves(101, ME, &[0, 1, 3]);
     let starts = [(101, Some(160), true), (2, Some(170), false), (4, Some(0), false), (5, Some(170), false)];
     assert_eq!(lab.starts(), starts);
@@ -134,33 +143,62 @@ fn a_start_is_a_bound_only_if_everything_in_its_way_has_a_timeout() {
         lab.runs(2, wants("ada", 1, timeout_h), ME, &[2], 1);
         lab.runs(3, wants("ada", 0, 0), ME, &[], 1);
         lab.waits(101, wants("bob", gpus, 0));
+        lab.holds_turn(101, ME);
         assert_eq!(lab.starts(), [(101, Some(9), expected)], "{gpus} GPUs beside a timeout of {timeout_h} h");
     }
 }
 
 #[test]
-fn a_lower_share_passes_a_job_until_that_is_senior() {
-    // Bob runs more than his job needs, so it is senior only after two hours.
-    for (number, hours) in [(101, 0), (103, 6)] {
+fn a_lower_share_passes_a_job_unless_that_holds_a_turn() {
+    for (holds_turn, hours) in [(false, 0), (true, 6)] {
         let mut lab = QueueLab::new(&[ME, TWO]);
         lab.runs(1, wants("bob", 3, 6), ME, &[0, 1, 2], 1);
         lab.runs(3, wants("bob", 4, 100), TWO, &[0, 1, 2, 3], 1);
-        lab.waits(number, wants("bob", 4, 1));
+        lab.waits(150, wants("bob", 4, 1));
         lab.waits(2, wants("ada", 1, 20));
+        if holds_turn {
+            lab.holds_turn(150, ME);
+        }
         assert!(lab.starts().contains(&(2, Some(hours), false)), "{:?}", lab.starts());
     }
 }
 
 #[test]
-fn of_many_old_and_equal_jobs_only_one_is_senior_at_a_time() {
+fn a_guess_does_not_move_the_room_of_a_turn() {
+    let mut lab = QueueLab::new(&[ME, TWO]);
+    lab.runs(1, wants("ada", 3, 0), ME, &[0, 1, 2], 40);
+    lab.runs(2, wants("ada", 4, 0), TWO, &[0, 1, 2, 3], 1);
+    lab.waits(101, wants("bob", 4, 0));
+    lab.waits(3, wants("ada", 1, 0));
+    assert!(lab.starts().contains(&(3, Some(0), false)), "without a turn, the younger job looks like the next room");
+    lab.holds_turn(101, ME);
+    assert!(!lab.starts().contains(&(3, Some(0), false)));
+}
+
+#[test]
+fn an_array_backfills_by_its_completed_jobs_unless_a_start_is_promised() {
+    for (timeout_h, backfills) in [(0, true), (100, false)] {
+        let mut lab = QueueLab::new(&[ME]);
+        lab.runs(1, wants("eve", 1, timeout_h), ME, &[0], 30);
+        lab.waits(101, wants("bob", 4, 0));
+        lab.holds_turn(101, ME);
+        lab.waits(2, GroupSpec { array: IndexRanges::from_range(1, 9), ..wants("ada", 1, 0) });
+        lab.view.groups.get_mut(&group(2)).unwrap().longest_run_ms = HOUR;
+        assert_eq!(lab.starts().contains(&(2, Some(0), false)), backfills, "{:?}", lab.starts());
+    }
+}
+
+#[test]
+fn a_higher_priority_takes_the_turn_of_an_equal_job_but_a_workspace_does_not() {
     let mut lab = QueueLab::new(&[ME]);
-    lab.runs(1, wants("eve", 4, 2), ME, &[0, 1, 2, 3], 1);
-    (105..=109).for_each(|number| lab.waits(number, wants("bob", 4, 10)));
-    lab.waits(101, wants("ada", 4, 10));
-    assert_eq!(lab.starts()[..3], [(109, Some(1), true), (101, Some(11), false), (108, Some(21), false)]);
-    let turns = format!(r#"{{"32100":{}}}"#, NOW - HOUR / 2);
-    lab.view.policy.apply(&LastTurns::document("bob"), Some(&turns));
-    assert_eq!(lab.starts()[..2], [(101, Some(1), true), (109, Some(11), false)], "bob has had a turn since");
+    lab.runs(1, wants("eve", 1, 2), ME, &[0], 1);
+    lab.waits(101, wants("bob", 4, 10));
+    lab.holds_turn(101, ME);
+    let role = proto::JobRole::Replica { config: None, revision: None };
+    lab.waits(2, GroupSpec { priority: 1_000, role, ..wants("bob", 1, 0) });
+    assert_eq!(lab.starts(), [(101, Some(1), true), (2, Some(11), false)]);
+    lab.waits(3, GroupSpec { priority: 1, ..wants("bob", 4, 5) });
+    assert_eq!(lab.starts()[0], (3, Some(1), false));
 }
 
 #[test]
@@ -262,6 +300,7 @@ fn a_job_that_waits_for_a_node_leaves_the_quota_that_it_will_not_need() {
     lab.runs(1, wants("eve", 2, 6), ME, &[0, 1], 1);
     lab.runs(5, GroupSpec { project: "speech".to_owned(), ..wants("fay", 1, 100) }, TWO, &[0], 1);
     lab.waits(101, wants("ada", 4, 2));
+    lab.holds_turn(101, ME);
     lab.waits(3, wants("bob", 2, 50));
     lab.waits(4, wants("cy", 1, 0));
     assert_eq!(lab.starts(), [(101, Some(5), true), (3, Some(0), false), (4, Some(7), false)]);
@@ -285,6 +324,7 @@ fn a_job_that_was_put_first_passes_a_reservation() {
     let mut lab = QueueLab::new(&[ME]);
     lab.runs(1, wants("eve", 1, 11), ME, &[0], 1);
     lab.waits(101, wants("bob", 4, 10));
+    lab.holds_turn(101, ME);
     lab.waits(3, wants("ada", 1, 12));
     assert_eq!(lab.starts(), [(101, Some(10), true), (3, Some(20), false)]);
     edit(&mut lab.view, job(3), JobEdit::First(true), 5);

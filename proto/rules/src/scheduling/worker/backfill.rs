@@ -14,7 +14,7 @@ use proto::model::time::Now;
 use super::Worker;
 use super::kept_room::KeptRoom;
 use crate::cluster::view::View;
-use crate::scheduling::order::{NOT_SENIOR, QueueTurn};
+use crate::scheduling::order::{NO_TURN, QueueRank};
 
 /// What a worker knows of a job that it could start.
 #[derive(Clone, Copy, Debug)]
@@ -92,20 +92,19 @@ fn comes_first(now: Now, kept: &KeptRoom, job: WaitingJob, view: &View) -> bool 
     if (kept.claim.user.as_str(), kept.turn.is_first.0) == (job.user, job.is_first) && kept.priority != job.priority {
         return !kept.turn.is_preemptible && kept.priority > job.priority;
     }
-    // A job that has waited for long enough to be senior has a claim of its own.
-    let turn = QueueTurn {
+    // A job that holds a turn has a claim of its own.
+    let turn = QueueRank {
         is_preemptible: false,
         is_first: Reverse(job.is_first),
-        senior_since_unix_ms: NOT_SENIOR,
+        turn_since_unix_ms: NO_TURN,
         share: if kept.claim.user == job.user {
             u64::MAX
         } else {
             view.share_of(now.unix_ms, &view.ledger, job.user, false)
         },
-        since_unix_ms: u64::MAX,
         group: kept.turn.group,
     };
-    kept.turn < turn
+    kept.turn <= turn
 }
 
 /// Whether `job` fits beside the `claims` that fit, and takes nothing that the others lack.

@@ -7,7 +7,7 @@ use proto::model::size::ByteSize;
 use proto::people::{BookedFor, Booking};
 
 use super::*;
-use crate::scheduling::order::NOT_SENIOR;
+use crate::scheduling::order::NO_TURN;
 use crate::test_support::{
     ME, THREE, TWO, at, attempt, capacity, changed, did, finished, group, job, position, spec, submitted, view,
 };
@@ -101,7 +101,7 @@ fn a_claim_that_is_not_senior_yields_to_a_lower_share_and_any_claim_to_a_higher_
     let mut machine = Machine::new();
     assert!(machine.starts(0, 1, of("eve", 1, 0)));
     machine.view.ledger.change(&of("bob", 1, 0), 5, 0);
-    machine.claim(0, 9, of("bob", 4, 0), (NOT_SENIOR, 0));
+    machine.claim(0, 9, of("bob", 4, 0), (NO_TURN, 0));
     assert!(machine.starts(1_000, 2, of("ada", 1, 0)));
     assert!(!machine.starts(1_000, 3, of("bob", 1, 0)));
     machine.claim(1_000, 9, of("bob", 4, 0), (0, 0));

@@ -20,7 +20,7 @@ use super::backfill::leaves_room;
 use super::{WaitingJob, Worker, of_job};
 use crate::cluster::view::View;
 use crate::effects::outbox::Out;
-use crate::scheduling::order::QueueTurn;
+use crate::scheduling::order::QueueRank;
 
 /// A claim ends after this time, unless its coordinator repeats it.
 const KEPT_FOR: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ pub(super) struct KeptRoom {
     pub(super) needs: Requirement,
     /// `None` if the worker keeps the room of a broken round for the next one.
     coordinator: Option<NodeId>,
-    pub(super) turn: QueueTurn,
+    pub(super) turn: QueueRank,
     pub(super) priority: i32,
     /// The project, if the claim is for a class of jobs on one node.
     project: Option<String>,
@@ -55,12 +55,11 @@ impl KeptRoom {
         Self {
             needs: claim.requirement.clone(),
             coordinator,
-            turn: QueueTurn {
+            turn: QueueRank {
                 is_preemptible: claim.requirement.is_preemptible(),
                 is_first: Reverse(view.is_first(group) || coordinator.is_none()),
-                senior_since_unix_ms: claim.since_unix_ms,
+                turn_since_unix_ms: claim.since_unix_ms,
                 share: view.share_of(now.unix_ms, &view.ledger, &claim.user, false),
-                since_unix_ms: group.unix_ms(),
                 group,
             },
             priority: spec.map_or(0, |spec| spec.priority),
@@ -107,7 +106,7 @@ impl KeptRoom {
 
     fn serve(&mut self, unix_ms: u64) {
         self.served_unix_ms = unix_ms;
-        self.turn.senior_since_unix_ms = self.claim.since_unix_ms.max(unix_ms);
+        self.turn.turn_since_unix_ms = self.claim.since_unix_ms.max(unix_ms);
     }
 }
 

@@ -105,8 +105,7 @@ fn resumed_by(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
     for found in node.all_groups(GroupFilter { hidden: true, ..GroupFilter::default() }) {
         let (group, record) = found?;
         let is_other = !record.marks.deleted && group != id.group && !earlier.contains(&JobId::only(group));
-        continued
-            .extend(record.submitted.filter(|_| is_other).and_then(|it| Some(it.spec.options.resume.as_ref()?.job)));
+        continued.extend(record.resumed_job().filter(|_| is_other));
     }
     Ok(earlier.into_iter().rev().take_while(|job| !continued.contains(job) && !continued.contains(&id)).collect())
 }

@@ -60,8 +60,7 @@ pub(super) async fn find(node: &NodeHandle, text: &str, step_means_whole: bool) 
 
 /// What the details of a job say about its experiment. Of a pipeline, they do not list the jobs.
 pub(super) async fn info(node: &NodeHandle, id: JobId) -> Result<Option<ExperimentInfo>, ApiError> {
-    let submitted = node.group(id.group)?.and_then(|group| group.submitted);
-    match submitted.and_then(|it| joined_id(id, &it.spec)) {
+    match node.group(id.group)?.and_then(|group| joined_id(id, &group)) {
         None => Ok(None),
         Some(whole) if whole != id => {
             Ok(Some(ExperimentInfo { origin: whole.to_string(), is_pipeline: true, jobs: Vec::new() }))
