@@ -155,7 +155,6 @@ class QueueList(cases.Nodes):
         small = "submit", "--no-bundle", "--project", "paper", "--name", "small", "--gpus", "1", "--array", "1-5000"
         self.lab.run("one", *small, "--", "sleep", "0.5", variables={"FNODE_USER": "cy"})
         until(lambda: [gpu["state"] for gpu in self.queue()["gpus"]].count("reserved") == 3)
-        # The start is a guess until the job is senior.
         until(lambda: self.queue()["waiting"][0]["start"]["is_bound"])
         large, small = self.queue()["waiting"]
         self.assertEqual(
