@@ -227,7 +227,7 @@ fn a_busy_lab_keeps_quotas_and_order_and_uses_its_gpus_like_a_central_scheduler(
 
 #[test]
 fn in_generated_labs_nothing_starves_usage_is_fair_and_no_gpu_idles() {
-    for seed in 0..if seeds().end == ALL_SEEDS { 300 } else { 20 } {
+    for seed in 0..seeds().end / 2 {
         let command = format!("cargo run --bin sim -- --week --policy --seed {seed}");
         week::check_lab(seed, 7).unwrap_or_else(|it| panic!("{it}\nshrink it: {command}"));
     }

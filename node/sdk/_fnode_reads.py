@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 _OF_MAPPING = ("os", "collections.abc", "_collections_abc")
+_OF_PATHS = vars(os.path)
 _TIMES = ("st_mtime", "st_mtime_ns", "st_ctime", "st_ctime_ns")
 # A change of these changes the time of a path, or that of its last change.
 _OTHER_FIELDS = ("st_mode", "st_nlink", "st_ino", "st_uid", "st_gid")
@@ -113,8 +114,9 @@ def _other_field(field: "Any") -> property:
     """Libraries read these to learn the type of a path, which counts anyway."""
 
     def read(status: "Any") -> "Any":
-        frame = caller()
-        if frame is not None and not is_installed(frame.f_code.co_filename):
+        frame = sys._getframe().f_back
+        # `realpath` asks for each folder of each path, and a look at its code would be an audit event.
+        if frame is not None and frame.f_globals is not _OF_PATHS and not is_installed(frame.f_code.co_filename):
             hint("attributes", str(tuple.__getitem__(status, 1)))
         return field.__get__(status)
 

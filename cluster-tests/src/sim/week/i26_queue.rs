@@ -2,7 +2,7 @@
 //! priority of its user that needs the same. I28: no job starves.
 
 use super::JobStarts;
-use super::lab::{QUOTA_GPUS, WeekGroup};
+use super::lab::{QUOTA_GPUS, WeekGroup, minutes_of_job};
 use crate::sim::invariants::Violation;
 
 /// No job waits for longer than this, counted in an array from the start before. The longest job runs for four days.
@@ -19,6 +19,21 @@ pub(super) fn check_quota(now: u64, gpus: usize) -> Result<(), Violation> {
     Ok(())
 }
 
+/// The minutes of the longest job of an array that has ended before the minute `end`.
+fn learned(trace: &[WeekGroup], starts: &JobStarts, number: usize, end: u64) -> Option<u64> {
+    let runs = starts.range((number, 0)..(number + 1, 0));
+    let runs = runs.map(|(&(_, index), &start)| (start, minutes_of_job(trace[number].minutes, index)));
+    runs.filter(|(start, minutes)| start + minutes < end).map(|(_, minutes)| minutes).max()
+}
+
+/// Whether the completed jobs of both arrays may have shown in the minute `start` that those of `one` are shorter.
+fn is_known_to_be_shorter(trace: &[WeekGroup], starts: &JobStarts, [one, other]: [usize; 2], start: u64) -> bool {
+    let around =
+        |number| [start.saturating_sub(NEWS_MINUTES), start + 1].map(|end| learned(trace, starts, number, end));
+    let of_other = around(other).map(|minutes| minutes.unwrap_or(u64::MAX));
+    around(one).into_iter().flatten().any(|minutes| of_other.iter().any(|&longer| minutes <= longer))
+}
+
 pub(super) fn check_order(trace: &[WeekGroup], starts: &JobStarts) -> Result<(), Violation> {
     for (number, urgent) in trace.iter().enumerate().filter(|(_, group)| group.priority > 0 && group.is_awaited()) {
         let Some(last) = starts.range((number, 0)..(number + 1, 0)).map(|(_, &start)| start).max() else { continue };
@@ -29,7 +44,12 @@ pub(super) fn check_order(trace: &[WeekGroup], starts: &JobStarts) -> Result<(),
             let is_shorter = group.timeout > 0 && (urgent.timeout == 0 || group.timeout < urgent.timeout);
             // A service may start until shortly before a maintenance.
             let is_shorter = is_shorter || group.is_service();
-            if is_alike && !is_shorter && group.priority < urgent.priority && start + NEWS_MINUTES < last {
+            if is_alike
+                && !is_shorter
+                && group.priority < urgent.priority
+                && start + NEWS_MINUTES < last
+                && !is_known_to_be_shorter(trace, starts, [other, number], start)
+            {
                 let what = format!("job {index} of {group:?} started in minute {start}, while {urgent:?} waited");
                 return Err(Violation::new("I27", what));
             }

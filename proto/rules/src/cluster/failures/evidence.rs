@@ -116,8 +116,13 @@ impl NodeFailures {
         }
         let Some(project) = self.projects.get_mut(&spec.project) else { return };
         let AttemptFinished { attempt, started_unix_ms, ended_unix_ms, .. } = *end;
-        let result =
-            AttemptResult { attempt, likeness: Likeness::of(attempt.job.group, spec), started_unix_ms, ended_unix_ms };
+        let result = AttemptResult {
+            attempt,
+            likeness: Likeness::of(attempt.job.group, spec),
+            started_unix_ms,
+            ended_unix_ms,
+            has_succeeded_elsewhere: false,
+        };
         if is_failure(&end.ending) {
             project.on_failure(now, node, result);
         } else if end.ending.state() == JobState::Completed && project.on_success(node, result) {
@@ -164,7 +169,13 @@ impl ProjectResults {
             if now.unix_ms.saturating_sub(started_unix_ms) >= needed_ms {
                 self.on_success(
                     key.worker,
-                    AttemptResult { attempt: key.id(job), likeness, started_unix_ms, ended_unix_ms: now.unix_ms },
+                    AttemptResult {
+                        attempt: key.id(job),
+                        likeness,
+                        started_unix_ms,
+                        ended_unix_ms: now.unix_ms,
+                        has_succeeded_elsewhere: false,
+                    },
                 );
             }
         }

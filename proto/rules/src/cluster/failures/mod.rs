@@ -76,6 +76,8 @@ struct AttemptResult {
     likeness: Likeness,
     started_unix_ms: u64,
     ended_unix_ms: u64,
+    /// Whether a failed job has completed elsewhere. That node may have forgotten its success by now.
+    has_succeeded_elsewhere: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -178,9 +180,14 @@ impl ProjectResults {
 
     /// Sets the suspects aside whose jobs succeed elsewhere.
     fn judge(&mut self) {
+        let failures = self.nodes.values().flat_map(|it| &it.failures);
+        let found = Vec::from_iter(failures.map(|it| it.has_succeeded_elsewhere || self.succeeds_elsewhere(it)));
+        for (failure, has_succeeded) in self.nodes.values_mut().flat_map(|it| &mut it.failures).zip(found) {
+            failure.has_succeeded_elsewhere = has_succeeded;
+        }
         let broken = self.nodes.iter().filter(|(_, results)| {
             let Some(suspicion) = results.suspicion.filter(|it| !it.is_proven) else { return false };
-            results.in_a_row().take(suspicion.failures_needed()).all(|it| self.succeeds_elsewhere(it))
+            results.in_a_row().take(suspicion.failures_needed()).all(|it| it.has_succeeded_elsewhere)
         });
         for node in broken.map(|(&node, _)| node).collect::<Vec<_>>() {
             self.nodes.get_mut(&node).into_iter().flat_map(|it| &mut it.suspicion).for_each(|it| it.is_proven = true);

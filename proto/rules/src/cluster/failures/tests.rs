@@ -182,3 +182,16 @@ fn an_array_that_fails_for_some_indices_sets_no_node_aside_until_they_succeed_el
         assert_eq!(view.failures.set_aside().count(), aside);
     }
 }
+
+#[test]
+fn a_success_counts_also_when_many_others_have_followed_it() {
+    let mut view = view(&[TWO]);
+    for (ms, argument) in [(1, "a"), (2, "b"), (3, "c")] {
+        end(&mut view, ms, ME, argument, 1);
+    }
+    for (ms, argument) in (4..).zip(["a", "b"].into_iter().chain(["other"; 20]).chain(["c"])) {
+        assert_eq!(view.failures.set_aside().count(), 0);
+        end(&mut view, ms, TWO, argument, 0);
+    }
+    assert_eq!(view.failures.set_aside().count(), 1);
+}

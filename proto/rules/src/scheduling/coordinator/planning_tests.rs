@@ -100,7 +100,7 @@ impl PlanLab {
             },
             other => panic!("{other:?}"),
         };
-        let turns = result.events.iter().filter(|event| matches!(event, Event::DocumentWritten { .. })).map(|_| Turn);
+        let turns = result.events.iter().filter(|event| matches!(event, Event::Marked { .. })).map(|_| Turn);
         let mut sent = Vec::from_iter(result.sends.into_iter().filter_map(describe).chain(turns));
         sent.sort();
         sent
@@ -113,15 +113,31 @@ fn a_job_gets_its_gpus_as_soon_as_the_worker_has_passed_them_on_and_its_turn_is_
     let running = lab.runs(1, wants("eve", 1), 2);
     lab.submit(2, wants("ada", 2));
     lab.submit(3, wants("bob", 1));
-    assert_eq!(lab.step(0), [Keep(2, 2), Keep(2, 3)]);
+    assert_eq!(lab.step(0), [Keep(2, 2), Turn]);
     assert_eq!(lab.step(999), []);
-    assert_eq!(lab.step(31_000), [Keep(2, 2), Keep(2, 3)]);
+    assert_eq!(lab.step(31_000), [Keep(2, 2)]);
     lab.view.nodes.get_mut(&node(2)).unwrap().advert.as_mut().unwrap().used = Reservation::default();
     lab.coordinator.on_vacated(at(31_100), node(2), vec![running]);
     assert_eq!(lab.step(31_100), [Offer(2, 2), Turn]);
     let reply = OfferReply { group: group(2), ..crate::test_support::reply(2, 1, &[1], &[]) };
     did(|out| lab.coordinator.on_offer_reply(at(31_200), node(2), &reply, &lab.view, out));
-    assert_eq!(lab.step(31_200), [Release(2, 2)]);
+    assert_eq!(lab.step(31_200), [Keep(2, 3), Release(2, 2)]);
+}
+
+#[test]
+fn a_job_that_a_worker_refuses_gets_its_turn_back() {
+    let mut lab = PlanLab::new(1);
+    let running = lab.runs(1, wants("eve", 1), 2);
+    lab.submit(2, wants("ada", 2));
+    lab.step(0);
+    let held = lab.coordinator.planning.turns.held.clone();
+    lab.view.nodes.get_mut(&node(2)).unwrap().advert.as_mut().unwrap().used = Reservation::default();
+    lab.coordinator.on_vacated(at(100), node(2), vec![running]);
+    assert_eq!(lab.step(100), [Offer(2, 2), Turn]);
+    let reply = OfferReply { group: group(2), ..crate::test_support::reply(2, 1, &[], &[1]) };
+    did(|out| lab.coordinator.on_offer_reply(at(200), node(2), &reply, &lab.view, out));
+    lab.step(200);
+    assert_eq!((held.len(), &lab.coordinator.planning.turns.held), (1, &held));
 }
 
 #[test]
@@ -183,7 +199,7 @@ fn jobs_without_gpus_leave_the_quota_that_the_plan_keeps_and_are_told_why() {
     lab.runs(1, GroupSpec { timeout_s: 3_590, ..wants("eve", 0) }, 2);
     lab.submit(2, changed(wants("bob", 0), |spec| spec.requirement.cpu_milli = 2_000));
     lab.submit(3, GroupSpec { array: IndexRanges::from_range(1, 9), ..wants("ada", 0) });
-    assert_eq!(lab.step(0), [Keep(2, 2)]);
+    assert_eq!(lab.step(0), [Turn]);
     did(|out| lab.coordinator.on_pull(at(0), node(2), group(3), (9, None), &lab.view, out));
     assert!(lab.coordinator.assigned().next().is_none());
     lab.view.nodes.get_mut(&ME).unwrap().notes.kept_quotas = lab.coordinator.kept_quotas();

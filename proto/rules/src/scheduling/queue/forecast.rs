@@ -39,7 +39,7 @@ struct ForecastGroup<'a> {
 
 #[derive(Default)]
 pub(super) struct GroupForecast {
-    /// The groups are numbered when a plan first starts them, or keeps room for them.
+    /// The groups are numbered when a plan first starts them, or gives them a turn.
     pub(super) order: Option<usize>,
     pub(super) start: Option<Moment>,
     pub(super) is_bound: bool,
@@ -208,7 +208,7 @@ impl<'a> Forecast<'a> {
         for job in &plan.jobs {
             let at = self.positions[job.waiting];
             let found = &mut self.groups[at].found;
-            if found.order.is_none() {
+            if found.order.is_none() && (is_last || job.turn.is_some() || matches!(job.room, PlannedRoom::Now(_))) {
                 found.order = Some(self.ordered);
                 self.ordered += 1;
             }

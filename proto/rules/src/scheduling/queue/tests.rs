@@ -127,7 +127,7 @@ fn a_small_job_waits_behind_kept_gpus_unless_it_ends_in_time_and_within_twelve_h
     lab.waits(5, wants("fay", 1, 13));
     lab.holds_turn(101, ME);
     lab.reserves(101, ME, &[0, 1, 3]);
-    let starts = [(101, Some(160), true), (2, Some(170), false), (4, Some(0), false), (5, Some(170), false)];
+    let starts = [(101, Some(160), true), (4, Some(0), false), (2, Some(170), false), (5, Some(170), false)];
     assert_eq!(lab.starts(), starts);
     let queue = lab.queue();
     let held = &queue.running[0];
@@ -274,7 +274,7 @@ fn users_take_turns_and_an_array_is_one_entry() {
     lab.waits(3, wants("ada", 1, 1));
     lab.waits(4, wants("bob", 2, 3));
     lab.waits(5, GroupSpec { priority: 5, ..wants("bob", 2, 3) });
-    let starts = [(2, Some(1), false), (5, Some(1), false), (4, Some(4), false), (3, Some(13), false)];
+    let starts = [(2, Some(1), false), (5, Some(1), false), (3, Some(4), false), (4, Some(4), false)];
     assert_eq!(lab.starts(), starts);
     assert_eq!((lab.queue().waiting[0].count, lab.queue().waiting_jobs), (100_000, 100_003));
 }
@@ -289,7 +289,7 @@ fn a_job_that_waits_for_a_quota_blocks_later_ones_unless_they_end_in_time() {
     lab.waits(4, wants("cy", 0, 1));
     lab.waits(5, wants("dan", 1, 4));
     lab.waits(6, wants("fay", 1, 0));
-    let starts = [(2, 5), (3, 7), (4, 0), (5, 0), (6, 7)];
+    let starts = [(2, 5), (4, 0), (5, 0), (3, 7), (6, 7)];
     assert_eq!(lab.starts(), starts.map(|(number, hours)| (number, Some(hours), false)));
 }
 
