@@ -338,7 +338,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I19" => &["--years", "--seeds", SEEDS_TO_FIND],
         "I20" | "once" => &["--overload", "--seeds", SEEDS_TO_FIND],
         "I21" | "I22" | "I23" | "I24" | "I25" => &["--long-work", "--seeds", SEEDS_TO_FIND],
-        "I26" | "I27" | "I28" => &["--week", "--quota", "--days", "1", "--seeds", "0..5"],
+        "I26" | "I27" => &["--week", "--quota", "--days", "1", "--seeds", "0..5"],
         "I31" => &["--week", "--policy", "--seeds", "0..100"],
         "I29" => &["--clocks", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],

@@ -113,7 +113,7 @@ pub enum InjectedBug {
     QuotaPerCoordinator = 54,
     /// I27: a worker asks for the jobs of a user by their age alone.
     IgnorePriority = 55,
-    /// I28: small jobs pass a large one that waits for their quota.
+    /// I31: small jobs pass a large one that waits for their quota.
     NoQuotaTurn = 56,
     /// I31: the room of a turn moves to the node that is expected to be free first.
     MoveTurn = 73,
@@ -178,7 +178,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 56] = [
     (InjectedBug::BlameAnyNode, "blame-any-node", "I25"),
     (InjectedBug::QuotaPerCoordinator, "quota-per-coordinator", "I26"),
     (InjectedBug::IgnorePriority, "ignore-priority", "I27"),
-    (InjectedBug::NoQuotaTurn, "no-quota-turn", "I28"),
+    (InjectedBug::NoQuotaTurn, "no-quota-turn", "I31"),
     (InjectedBug::MoveTurn, "move-turn", "I31"),
     (InjectedBug::RestartForgetsTime, "restart-forgets-time", "I29"),
     (InjectedBug::SnapshotHidesTime, "snapshot-hides-time", "I29"),

@@ -118,11 +118,6 @@ impl<'a> CentralScheduler<'a> {
         started
     }
 
-    /// The largest number of free GPUs on one machine.
-    pub(crate) fn most_free(&self) -> u32 {
-        self.room(|_| true).into_iter().map(|(gpus, _)| gpus).max().unwrap_or(0)
-    }
-
     fn usage(&self, user: usize) -> f64 {
         self.running.iter().map(|job| &self.trace[job.group]).filter(|it| it.user == user).map(cost).sum()
     }

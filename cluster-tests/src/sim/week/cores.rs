@@ -32,8 +32,6 @@ pub(super) struct CoreLab<'a> {
     numbers: BTreeMap<GroupId, usize>,
     /// The numbers of the groups that will be cancelled, with the minute.
     cancellations: Vec<(u64, usize)>,
-    /// For each minute so far, the largest number of free GPUs on one machine.
-    pub(super) most_free: Vec<u32>,
 }
 
 pub(super) fn spec(group: &WeekGroup) -> GroupSpec {
@@ -80,8 +78,8 @@ impl<'a> CoreLab<'a> {
         }
         world.start_hosts();
         world.run_until(BEGIN_US / 2)?;
-        let (ids, numbers, cancellations, most_free) = Default::default();
-        let mut lab = Self { world, trace, ids, numbers, cancellations, most_free };
+        let (ids, numbers, cancellations) = Default::default();
+        let mut lab = Self { world, trace, ids, numbers, cancellations };
         lab.write(0, PEOPLE.put(Key::Quota("paper").name(), &format!(r#"{{"gpus":{QUOTA_GPUS}}}"#)))?;
         lab.write(0, PEOPLE.put(Key::QueueSettings.name(), &format!(r#"{{"half_life_s":{}}}"#, 3 * DAY_MINUTES)))?;
         Ok(lab)
@@ -124,7 +122,6 @@ impl<'a> CoreLab<'a> {
             self.write(trace.groups[number].user, Event::StopRequested { job: JobId::only(self.ids[number]) })?;
         }
         self.world.run_until(BEGIN_US + now * MINUTE_US + MINUTE_US / 2)?;
-        self.most_free.push((0..trace.machines.len()).map(|machine| self.free_gpus(machine)).max().unwrap_or(0));
         self.read_processes(now, starts)
     }
 
@@ -144,13 +141,6 @@ impl<'a> CoreLab<'a> {
         let (from_unix_ms, until_unix_ms) = (self.unix_ms_at(from), self.unix_ms_at(until));
         let booking = Booking { holder, nodes: [node].into(), from_unix_ms, until_unix_ms };
         self.write(0, PEOPLE.put(Key::Booking(&number.to_string()).name(), &proto::model::codec::to_text(&booking)))
-    }
-
-    fn free_gpus(&self, machine: usize) -> u32 {
-        let processes = self.world.hosts[machine].runner.processes.values();
-        let running = processes.filter(|process| matches!(process.phase, Phase::Running { .. }));
-        let used: usize = running.map(|process| process.run.reservation.gpus.len()).sum();
-        self.trace.machines[machine].gpus.saturating_sub(used as u32)
     }
 
     fn read_processes(&self, now: u64, starts: &mut JobStarts) -> Result<(), Violation> {

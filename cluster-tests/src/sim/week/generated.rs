@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::lab::{DAY_MINUTES, Machine, ONE_GPU, SERVICE_MINUTES, WeekGroup, WeekTrace, submissions};
+use super::lab::{DAY_MINUTES, Machine, ONE_GPU, QUOTA_GPUS, SERVICE_MINUTES, WeekGroup, WeekTrace, submissions};
 
 /// The jobs of an array without GPUs take at most this time.
 pub(super) const CPU_JOB_MINUTES: u64 = 120;
@@ -82,6 +82,14 @@ pub(super) fn trace(seed: u64, end: u64) -> WeekTrace {
     let wanted_gpus = rng.random_range(0.75..1.05) * f64::from(machines.iter().map(|it| it.gpus).sum::<u32>());
     let groups = submissions((0, end), wanted_gpus, &machines, rng, |at, rng| any_group(at, &habits, rng));
     WeekTrace { machines, users: habits.lengths.len(), groups, closures: Vec::new() }
+}
+
+/// Like [`trace`], but in some large labs, the first two users share a quota.
+pub(super) fn trace_with_quota(seed: u64, end: u64) -> WeekTrace {
+    let mut lab = trace(seed, end);
+    let has_quota = seed.is_multiple_of(2) && lab.machines.iter().map(|it| it.gpus).sum::<u32>() > QUOTA_GPUS;
+    lab.groups.iter_mut().for_each(|group| group.has_quota = has_quota && group.user < 2);
+    lab
 }
 
 /// A lab that each of two users could fill alone, with jobs that take between minutes and two days. Either these fit on

@@ -9,8 +9,6 @@ use crate::sim::invariants::Violation;
 pub(super) const WAIT_MAX_MINUTES: u64 = 7 * 24 * 60;
 /// In this time, all nodes have heard of a submission.
 const NEWS_MINUTES: u64 = 2;
-/// A job under a quota may see this many later jobs of its user start without a timeout, while a machine has room for it.
-const PASSED_MAX: usize = 50;
 
 pub(super) fn check_quota(now: u64, gpus: usize) -> Result<(), Violation> {
     if gpus > QUOTA_GPUS as usize {
@@ -58,25 +56,11 @@ pub(super) fn check_order(trace: &[WeekGroup], starts: &JobStarts) -> Result<(),
     Ok(())
 }
 
-/// `most_free` has, for each minute, the largest number of free GPUs on one machine.
-pub(super) fn check_starvation(
-    trace: &[WeekGroup],
-    end: u64,
-    starts: &JobStarts,
-    most_free: &[u32],
-) -> Result<(), Violation> {
+pub(super) fn check_starvation(trace: &[WeekGroup], end: u64, starts: &JobStarts) -> Result<(), Violation> {
     for (number, group) in super::awaited(trace, end) {
         let start = starts.get(&(number, 0)).copied().unwrap_or(u64::MAX);
-        let is_passing = |(job, other_start): &(&(usize, u32), &u64)| {
-            let other = &trace[job.0];
-            let is_later = other.user == group.user && other.gpus > 0 && other.priority <= group.priority;
-            let has_room = group.nodes == 1 && most_free[**other_start as usize] >= group.gpus;
-            is_later && other.timeout == 0 && **other_start < start && has_room
-        };
-        let passed = if group.has_quota { starts.range((number + 1, 0)..).filter(is_passing).count() } else { 0 };
-        if start > group.at + WAIT_MAX_MINUTES || passed > PASSED_MAX {
-            let what = format!("{group:?} started in minute {start}, after {passed} later jobs under its quota");
-            return Err(Violation::new("I28", what));
+        if start > group.at + WAIT_MAX_MINUTES {
+            return Err(Violation::new("I28", format!("{group:?} started in minute {start}")));
         }
         let mut minutes = Vec::from_iter((0..group.jobs).map(|index| start_of(starts, (number, index), end)));
         minutes.sort_unstable();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::JobStarts;
 use super::generated::CPU_JOB_MINUTES;
-use super::lab::{WeekGroup, WeekTrace, minutes_of_job};
+use super::lab::{QUOTA_GPUS, WeekGroup, WeekTrace, minutes_of_job};
 use super::planned::{PlanLab, RunningJob, SeenTurn};
 use crate::sim::invariants::Violation;
 
@@ -56,25 +56,37 @@ impl PolicyCheck {
 
     fn check_turns(&mut self, now: u64, lab: &PlanLab, turns: &[SeenTurn]) -> Result<(), Violation> {
         self.turns.retain(|since, _| turns.iter().any(|turn| turn.since_unix_ms == *since));
-        for (at, turn) in turns.iter().enumerate().filter(|(_, turn)| !turn.machines.is_empty()) {
+        let groups = &lab.trace.groups;
+        let under_quota = lab.running.iter().map(|it| (it, &groups[it.job.0])).filter(|(_, group)| group.has_quota);
+        let quota_left = QUOTA_GPUS - under_quota.clone().map(|(_, group)| group.all_gpus()).sum::<u32>();
+        for (at, turn) in turns.iter().enumerate() {
+            let (group, since) = (&groups[turn.group], turn.since_unix_ms);
             let in_the_way = |machines: &[usize]| {
-                BTreeSet::from_iter(running_on(lab, machines).filter(|it| !it.1.is_service()).map(|it| it.0.job))
+                let all = running_on(lab, machines).map(|(job, _)| job.job);
+                let all = all.chain(under_quota.clone().filter(|_| group.has_quota).map(|(job, _)| job.job));
+                BTreeSet::from_iter(all.filter(|(number, _)| !groups[*number].is_service()))
             };
-            let new = || WatchedTurn {
-                machines: turn.machines.clone(),
-                jobs: in_the_way(&turn.machines),
-                is_backfill: false,
-            };
-            let watched = self.turns.entry(turn.since_unix_ms).or_insert_with(new);
+            if self.turns.get(&since).is_none_or(|it| it.machines.is_empty() && !turn.machines.is_empty()) {
+                let (machines, jobs) = (turn.machines.clone(), in_the_way(&turn.machines));
+                self.turns.insert(since, WatchedTurn { machines, jobs, is_backfill: false });
+            }
+            let Some(watched) = self.turns.get_mut(&since) else { continue };
             let present = in_the_way(&watched.machines);
             watched.jobs.retain(|job| present.contains(job));
-            // An earlier turn on the same machine is in its way too. The job itself then takes the place of one that ends.
-            if turns[..at].iter().any(|earlier| earlier.machines.iter().any(|it| watched.machines.contains(it))) {
-                self.turns.remove(&turn.since_unix_ms);
+            let is_in_the_way = |earlier: &SeenTurn| {
+                earlier.machines.iter().any(|it| watched.machines.contains(it))
+                    || (group.has_quota && groups[earlier.group].has_quota)
+            };
+            // It may wait for a machine that other turns or services have. The rounds count when it has one.
+            let lacks_quota = group.has_quota && quota_left < group.all_gpus();
+            let has_machine = |&machine: &usize| fits(lab, machine, group, WeekGroup::is_service);
+            let could_run = (0..lab.trace.machines.len())
+                .filter(has_machine)
+                .any(|it| group.nodes == 1 && turns.iter().all(|other| !other.machines.contains(&it)));
+            if turns[..at].iter().any(is_in_the_way) || (watched.machines.is_empty() && !(lacks_quota && could_run)) {
+                self.turns.remove(&since);
             } else if watched.jobs.is_empty() && std::mem::replace(&mut watched.is_backfill, true) {
-                let (group, since) = (&lab.trace.groups[turn.group], turn.minute);
-                let what =
-                    format!("{group:?} has its turn since minute {since}, and waits for a second round in {now}");
+                let what = format!("{group:?} has its turn since minute {}, and still waits in {now}", turn.minute);
                 return Err(Violation::new("I31", what));
             } else if watched.jobs.is_empty() {
                 watched.jobs = present;
@@ -92,7 +104,7 @@ impl PolicyCheck {
             let is_blocked = |group: &WeekGroup| group.gpus <= size.gpus && (free < group.gpus || group.nodes > 1);
             let is_needed = waiting.iter().any(|(_, group)| is_blocked(group))
                 || turns.iter().any(|turn| turn.machines.contains(&machine));
-            for &(number, group) in waiting.iter().filter(|(_, group)| group.nodes == 1 && group.gpus <= free) {
+            for &(number, group) in waiting.iter().filter(|(_, it)| it.nodes == 1 && it.gpus <= free && !it.has_quota) {
                 if !fits(lab, machine, group, |other| other.gpus > 0)
                     || (is_needed && !ends_in_time(now, lab, turns, machine, number))
                 {
@@ -155,6 +167,7 @@ fn check_passing(now: u64, lab: &PlanLab, turns: &[SeenTurn]) -> Result<(), Viol
         let waiting = lab.waiting.keys().map(|&number| &groups[number]).filter(|group| group.gpus > 0);
         let is_passed = |group: &&WeekGroup| {
             group.gpus > 1
+                && !group.has_quota
                 && group.nodes == 1
                 && fits(lab, machine, group, WeekGroup::is_service)
                 && runs_since(group.user).is_none()

@@ -92,7 +92,7 @@ fn awaited(groups: &[WeekGroup], end: u64) -> impl Iterator<Item = (usize, &Week
     groups.iter().enumerate().filter(move |(_, group)| group.at < end && group.is_awaited())
 }
 
-fn measure(trace: &WeekTrace, end: u64, starts: &JobStarts, most_free: &[u32]) -> WeekResult {
+fn measure(trace: &WeekTrace, end: u64, starts: &JobStarts) -> WeekResult {
     let groups = &trace.groups;
     let gpu_minutes = |(&(number, index), &start): (&(usize, u32), &u64)| {
         let group = &groups[number];
@@ -115,7 +115,7 @@ fn measure(trace: &WeekTrace, end: u64, starts: &JobStarts, most_free: &[u32]) -
         longest_wait_hours: longest(&large),
         mean_wait_hours: mean(&large),
         longest_last_wait_hours: longest(&waits(|group| group.jobs > 1)),
-        has_starved: i26_queue::check_starvation(groups, end, starts, most_free).is_err(),
+        has_starved: i26_queue::check_starvation(groups, end, starts).is_err(),
         bounds_checked: 0,
     }
 }
@@ -155,25 +155,23 @@ pub fn week_with_report(choice: WeekChoice, report: impl Fn(&[WeekResult; 2])) -
     };
     let groups = &trace.groups;
     let mut scheduler = CentralScheduler::new(&trace);
-    let mut most_free = Vec::new();
     let central = play(groups, end, |now, starts| {
         starts.extend(scheduler.minute(now).into_iter().map(|job| (job, now)));
-        most_free.push(scheduler.most_free());
         Ok(())
     })?;
-    let of_central = measure(&trace, end, &central, &most_free);
+    let of_central = measure(&trace, end, &central);
     if choice.lab == (LabChoice::Generated { has_cores: false }) {
-        let results = [measure(&trace, end, &labs::play_with_plan(&trace, end)?, &[]), of_central];
+        let results = [measure(&trace, end, &labs::play_with_plan(&trace, end)?), of_central];
         report(&results);
         return Ok(results);
     }
     let mut lab = CoreLab::start(choice.seed, &trace)?;
     let (own, bounds_checked) = play_with_cores(&mut lab, &trace, end)?;
-    let results = [WeekResult { bounds_checked, ..measure(&trace, end, &own, &lab.most_free) }, of_central];
+    let results = [WeekResult { bounds_checked, ..measure(&trace, end, &own) }, of_central];
     report(&results);
     i26_queue::check_order(groups, &own)?;
     if let LabChoice::Fixed { .. } = choice.lab {
-        i26_queue::check_starvation(groups, end, &own, &lab.most_free)?;
+        i26_queue::check_starvation(groups, end, &own)?;
     }
     Ok(results)
 }

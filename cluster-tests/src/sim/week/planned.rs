@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use proto::cluster::message::{Accepting, Advert};
 use proto::cluster::turns::{HeldTurn, use_turn};
 use proto::model::capacity::{Capacity, Reservation};
-use proto::people::cost;
+use proto::people::{Key, cost};
 use proto::{AttemptId, ByteSize, GroupId, GroupSpec, JobId, NodeId};
 use rules::cluster::membership::Liveness;
 use rules::cluster::view::View;
@@ -16,7 +16,7 @@ use rules::scheduling::plan::{
 
 use super::JobStarts;
 use super::cores::{gpus_of, spec};
-use super::lab::{WeekTrace, minutes_of_job};
+use super::lab::{QUOTA_GPUS, WeekTrace, minutes_of_job};
 
 const MINUTE_MS: u64 = 60_000;
 /// Minutes between two plans if nothing ends or arrives.
@@ -73,6 +73,7 @@ impl<'a> PlanLab<'a> {
             let capacity = Capacity { cpu_milli, gpus, memory: large, disk_free: large, ..Capacity::default() };
             view.on_advert(node_of(number), Advert { capacity, accepting: Accepting::Yes, ..Advert::default() });
         }
+        view.policy.apply(&Key::Quota("paper").name(), Some(&format!(r#"{{"gpus":{QUOTA_GPUS}}}"#)));
         for seen in view.nodes.values_mut() {
             (seen.liveness, seen.connected) = (Some(Liveness::Alive), true);
         }

@@ -67,7 +67,7 @@ impl QuotaWait {
                 || (view.spec(kept.waiting).is_some_and(is_alike)
                     && view.is_first(kept.waiting) == view.is_first(group))
         });
-        let kept = kept.filter(|kept| !spec.ends_before(now_unix_ms, kept.until_unix_ms))?;
+        let kept = kept.filter(|kept| kept.first != group && !spec.ends_before(now_unix_ms, kept.until_unix_ms))?;
         let first = with_spec(kept.first, view)?;
         let timeout_s = timeout_within(spec, kept.until_unix_ms.saturating_sub(now_unix_ms) / 1_000);
         Some(Self::Kept { holder: view.policy.shared_quota(&first.1, spec)?, first, timeout_s })

@@ -118,10 +118,10 @@ fn a_job_gets_its_gpus_as_soon_as_the_worker_has_passed_them_on_and_its_turn_is_
     assert_eq!(lab.step(31_000), [Keep(2, 2)]);
     lab.view.nodes.get_mut(&node(2)).unwrap().advert.as_mut().unwrap().used = Reservation::default();
     lab.coordinator.on_vacated(at(31_100), node(2), vec![running]);
-    assert_eq!(lab.step(31_100), [Offer(2, 2), Turn]);
+    assert_eq!(lab.step(31_100), [Offer(2, 2), Keep(2, 3), Turn]);
     let reply = OfferReply { group: group(2), ..crate::test_support::reply(2, 1, &[1], &[]) };
     did(|out| lab.coordinator.on_offer_reply(at(31_200), node(2), &reply, &lab.view, out));
-    assert_eq!(lab.step(31_200), [Keep(2, 3), Release(2, 2)]);
+    assert_eq!(lab.step(31_200), [Release(2, 2)]);
 }
 
 #[test]

@@ -39,7 +39,7 @@ struct ForecastGroup<'a> {
 
 #[derive(Default)]
 pub(super) struct GroupForecast {
-    /// The groups are numbered when a plan first starts them, or gives them a turn.
+    /// The groups are numbered when a plan first starts them, gives them a turn, or keeps room for their user.
     pub(super) order: Option<usize>,
     pub(super) start: Option<Moment>,
     pub(super) is_bound: bool,
@@ -205,10 +205,14 @@ impl<'a> Forecast<'a> {
     /// Starts the jobs of a plan. After the last one, the kept gaps stand for the starts.
     fn follow(&mut self, plan: Plan, is_last: bool) {
         self.state.turns = plan.turns;
+        let mut users: BTreeSet<&'a String> = BTreeSet::new();
         for job in &plan.jobs {
             let at = self.positions[job.waiting];
             let found = &mut self.groups[at].found;
-            if found.order.is_none() && (is_last || job.turn.is_some() || matches!(job.room, PlannedRoom::Now(_))) {
+            let is_next = users.insert(&self.state.waiting[job.waiting].spec.user);
+            if found.order.is_none()
+                && (is_next || is_last || job.turn.is_some() || matches!(job.room, PlannedRoom::Now(_)))
+            {
                 found.order = Some(self.ordered);
                 self.ordered += 1;
             }

@@ -64,7 +64,8 @@ impl Worker {
         let before = Vec::from_iter(earlier.filter(|kept| comes_first(now, kept, job, view)));
         let limit_s = before.iter().map(|kept| kept.starts_in_s(now)).min()?;
         let needs = Vec::from_iter(before.iter().map(|kept| self.beyond_gpu_holders(&kept.needs)));
-        let (capacity, used) = self.state_without(&self.victims());
+        let (capacity, mut used) = self.state_without(&self.victims());
+        self.add_waiting(&mut used);
         (!leaves_room(&capacity, used, needs.iter().map(AsRef::as_ref), job.requirement)).then_some(limit_s)
     }
 

@@ -71,7 +71,7 @@ impl Machine {
 }
 
 #[test]
-fn a_senior_claim_keeps_its_gpus_from_jobs_that_no_plan_has_chosen_until_its_job_starts() {
+fn a_claim_with_a_turn_keeps_its_gpus_from_jobs_that_no_plan_has_chosen_until_its_job_starts() {
     let mut machine = Machine::new();
     assert!(machine.starts(0, 1, of("eve", 2, 0)));
     machine.view.ledger.change(&of("bob", 1, 0), 5, 0);
@@ -89,6 +89,17 @@ fn a_senior_claim_keeps_its_gpus_from_jobs_that_no_plan_has_chosen_until_its_job
 }
 
 #[test]
+fn the_jobs_of_one_offer_together_leave_the_cpus_of_a_claim() {
+    let mut machine = Machine::new();
+    machine.claim(0, 9, changed(of("bob", 4, 0), |spec| spec.requirement.cpu_milli = 7_000), (0, 0));
+    let (members, checkpoints) = ((0..4).map(|index| (Member::Index(index), 1)).collect(), BTreeMap::new());
+    let spec = GroupSpec { array: "0-3".parse().unwrap(), ..of("ada", 0, 0) };
+    let offer = Offer { group: group(2), epoch: 1, members, spec, position: position(TWO), checkpoints };
+    did(|out| machine.worker.on_offer(at(0), TWO, offer, &machine.view, out));
+    assert_eq!(machine.worker.planned().cpu_milli, 1_000);
+}
+
+#[test]
 fn a_claim_does_not_keep_out_the_jobs_of_its_own_plan() {
     let mut machine = Machine::new();
     machine.claim(0, 9, of("bob", 4, 0), (0, 0));
@@ -97,7 +108,7 @@ fn a_claim_does_not_keep_out_the_jobs_of_its_own_plan() {
 }
 
 #[test]
-fn a_claim_that_is_not_senior_yields_to_a_lower_share_and_any_claim_to_a_higher_priority_of_its_user() {
+fn a_claim_without_a_turn_yields_to_a_lower_share_and_any_claim_to_a_higher_priority_of_its_user() {
     let mut machine = Machine::new();
     assert!(machine.starts(0, 1, of("eve", 1, 0)));
     machine.view.ledger.change(&of("bob", 1, 0), 5, 0);

@@ -248,10 +248,13 @@ impl Worker {
     /// The reserved resources plus those that the waiting jobs will need.
     pub(crate) fn planned(&self) -> Reservation {
         let mut planned = self.used.clone();
-        let waiting_cpus = u32::try_from(self.waiting.cpu_milli).unwrap_or(u32::MAX);
-        planned.cpu_milli = planned.cpu_milli.saturating_add(waiting_cpus);
-        planned.memory.0 = planned.memory.0.saturating_add(self.waiting.memory_bytes);
+        self.add_waiting(&mut planned);
         planned
+    }
+
+    fn add_waiting(&self, used: &mut Reservation) {
+        used.cpu_milli = used.cpu_milli.saturating_add(u32::try_from(self.waiting.cpu_milli).unwrap_or(u32::MAX));
+        used.memory.0 = used.memory.0.saturating_add(self.waiting.memory_bytes);
     }
 
     pub(crate) fn waiting_of(&self, group: GroupId) -> u64 {
