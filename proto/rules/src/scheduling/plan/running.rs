@@ -70,13 +70,16 @@ pub(super) fn end_of_new(view: &View, group: GroupId, spec: &GroupSpec) -> JobEn
     }
 }
 
-/// A job is expected to run as long as the longest completed one of its array, or else until its timeout.
+/// A job is expected to run as long as the longest completed one of its array, or else until its timeout. One that has
+/// outlived the others of its array runs as long again.
 fn end_of(view: &View, (group, spec): (GroupId, &GroupSpec), elapsed_ms: u64, latest: u64) -> JobEnd {
     let learned_ms = view.groups.get(&group).map_or(0, |live| live.longest_run_ms);
     if elapsed_ms < learned_ms {
         JobEnd { expected: latest.min(learned_ms - elapsed_ms), latest, is_guess: false }
     } else if latest < FOREVER || spec.stays() {
         JobEnd::at(latest)
+    } else if learned_ms > 0 {
+        JobEnd { expected: elapsed_ms, latest, is_guess: false }
     } else {
         JobEnd { expected: elapsed_ms.max(view.wait_ms(GUESS_MIN)), latest, is_guess: true }
     }

@@ -176,6 +176,17 @@ fn a_guess_does_not_move_the_room_of_a_turn() {
 }
 
 #[test]
+fn jobs_that_have_outlived_the_others_of_their_array_still_end_before_an_unknown_one() {
+    let mut lab = QueueLab::new(&[ME, TWO]);
+    lab.runs(1, wants("eve", 3, 0), ME, &[0, 1, 2], 1);
+    lab.runs(2, wants("ada", 4, 0), TWO, &[0, 1, 2, 3], 2);
+    lab.view.groups.get_mut(&group(2)).unwrap().longest_run_ms = HOUR;
+    lab.waits(101, wants("bob", 4, 0));
+    lab.waits(3, wants("ada", 1, 0));
+    assert!(lab.starts().contains(&(3, Some(0), false)), "the free GPU is not kept: {:?}", lab.starts());
+}
+
+#[test]
 fn an_array_backfills_by_its_completed_jobs_unless_a_start_is_promised() {
     for (timeout_h, backfills) in [(0, true), (100, false)] {
         let mut lab = QueueLab::new(&[ME]);
