@@ -71,7 +71,7 @@ pub(super) fn end_of_new(view: &View, group: GroupId, spec: &GroupSpec) -> JobEn
 }
 
 /// A job is expected to run as long as the longest completed one of its array, or else until its timeout. One that has
-/// outlived the others of its array runs as long again.
+/// outlived the others of its array is expected to exceed them by as much again.
 fn end_of(view: &View, (group, spec): (GroupId, &GroupSpec), elapsed_ms: u64, latest: u64) -> JobEnd {
     let learned_ms = view.groups.get(&group).map_or(0, |live| live.longest_run_ms);
     if elapsed_ms < learned_ms {
@@ -79,7 +79,7 @@ fn end_of(view: &View, (group, spec): (GroupId, &GroupSpec), elapsed_ms: u64, la
     } else if latest < FOREVER || spec.stays() {
         JobEnd::at(latest)
     } else if learned_ms > 0 {
-        JobEnd { expected: elapsed_ms, latest, is_guess: false }
+        JobEnd { expected: (elapsed_ms - learned_ms).max(SOON), latest, is_guess: false }
     } else {
         JobEnd { expected: elapsed_ms.max(view.wait_ms(GUESS_MIN)), latest, is_guess: true }
     }

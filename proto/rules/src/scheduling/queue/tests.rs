@@ -187,6 +187,17 @@ fn jobs_that_have_outlived_the_others_of_their_array_still_end_before_an_unknown
 }
 
 #[test]
+fn an_array_does_not_backfill_beside_its_own_job_that_is_slightly_late() {
+    let mut lab = QueueLab::new(&[ME]);
+    lab.runs(1, wants("ada", 1, 0), ME, &[0], 1);
+    lab.waits(2, GroupSpec { array: IndexRanges::from_range(1, 9), ..wants("ada", 1, 0) });
+    [1, 2].into_iter().for_each(|it| lab.view.groups.get_mut(&group(it)).unwrap().longest_run_ms = HOUR - 1_000);
+    lab.waits(101, wants("bob", 4, 0));
+    lab.holds_turn(101, ME);
+    assert!(!lab.starts().contains(&(2, Some(0), false)), "{:?}", lab.starts());
+}
+
+#[test]
 fn an_array_backfills_by_its_completed_jobs_unless_a_start_is_promised() {
     for (timeout_h, backfills) in [(0, true), (100, false)] {
         let mut lab = QueueLab::new(&[ME]);

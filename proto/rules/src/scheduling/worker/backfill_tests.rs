@@ -100,6 +100,17 @@ fn the_jobs_of_one_offer_together_leave_the_cpus_of_a_claim() {
 }
 
 #[test]
+fn a_daemon_that_starts_keeps_the_room_of_a_turn_in_its_log() {
+    let mut machine = Machine::new();
+    submitted(&mut machine.view, group(9), changed(of("bob", 4, 0), |it| it.requirement.cpu_milli = 8_000), 1, THREE);
+    let turn = proto::cluster::turns::HeldTurn { since_unix_ms: 1, group: group(9), nodes: vec![ME] };
+    let event = proto::cluster::turns::turns_event(group(9), &[turn]);
+    proto::history::record::apply_event(crate::test_support::stamp_at(5), &event, &mut machine.view);
+    machine.worker.keep_for_turns(at(0), &machine.view);
+    assert!(!machine.starts(1_000, 2, of("ada", 0, 0)));
+}
+
+#[test]
 fn a_claim_does_not_keep_out_the_jobs_of_its_own_plan() {
     let mut machine = Machine::new();
     machine.claim(0, 9, of("bob", 4, 0), (0, 0));

@@ -141,6 +141,7 @@ impl Worker {
         }
         if self.accepting == Accepting::Starting {
             self.accepting = Accepting::Yes;
+            self.keep_for_turns(now, view);
         }
         for (&group, live) in &view.groups {
             for (&member, record) in &live.jobs {

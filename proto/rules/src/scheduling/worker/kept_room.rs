@@ -128,6 +128,27 @@ impl Worker {
         self.sort_kept();
     }
 
+    /// A daemon that starts keeps the room of the turns in its log, until their coordinators have repeated their claims.
+    pub(super) fn keep_for_turns(&mut self, now: Now, view: &View) {
+        for (&group, live) in &view.groups {
+            let turn = live.record.turns(group).into_iter().find(|turn| turn.nodes.contains(&view.me));
+            let Some(((turn, claim), spec)) = turn.zip(live.record.claim).zip(view.spec(group)) else { continue };
+            if self.kept.iter().any(|kept| kept.claim.job.group == group) {
+                continue;
+            }
+            let room = RoomClaim {
+                job: JobId::only(group),
+                epoch: claim.epoch,
+                since_unix_ms: turn.since_unix_ms,
+                user: spec.user.clone(),
+                requirement: spec.requirement.clone(),
+                longest_s: spec.longest_s(),
+                starts_in_s: 0,
+            };
+            self.on_keep(now, claim.coordinator, room, view);
+        }
+    }
+
     /// Keeps the room of a rank whose round has broken. Other jobs would take it before the last rank has ended.
     pub(super) fn keep_for_next_round(&mut self, now: Now, job: JobId, spec: &GroupSpec, view: &View) {
         let (user, requirement, longest_s) = (spec.user.clone(), spec.requirement.clone(), spec.longest_s());
