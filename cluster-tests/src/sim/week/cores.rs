@@ -12,7 +12,7 @@ use rand::RngExt as _;
 use rules::effects::core_io::Input;
 use rules::scheduling::queue::{QueueInputs, QueueScan, QueuedGroup, queue};
 
-use super::lab::{Closure, ClosureKind, DAY_MINUTES, Machine, QUOTA_GPUS, WeekGroup, WeekTrace};
+use super::lab::{Closure, ClosureKind, DAY_MINUTES, Machine, QUOTA_GPUS, Variation, WeekGroup, WeekTrace};
 use super::{JobStarts, i26_queue};
 use crate::sim::invariants::Violation;
 use crate::sim::plan::Plan;
@@ -41,6 +41,9 @@ pub(super) fn spec(group: &WeekGroup) -> GroupSpec {
     spec.requirement.gpus = group.gpus;
     spec.requirement.cpu_milli = group.cpus * 1_000;
     spec.requirement.flags.is_preemptible = group.is_preemptible;
+    if let Some(Variation::Share(gib)) = group.variation {
+        spec.requirement.share_gpus(Some(ByteSize(gib << 30)));
+    }
     spec.timeout_s = group.timeout;
     spec.priority = group.priority;
     if group.jobs > 1 {

@@ -5,7 +5,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::lab::{DAY_MINUTES, Machine, ONE_GPU, QUOTA_GPUS, SERVICE_MINUTES, WeekGroup, WeekTrace, submissions};
+use super::lab::{
+    DAY_MINUTES, Machine, ONE_GPU, QUOTA_GPUS, SERVICE_MINUTES, Variation, WeekGroup, WeekTrace, submissions,
+};
 
 /// The jobs of an array without GPUs take at most this time.
 pub(super) const CPU_JOB_MINUTES: u64 = 120;
@@ -84,11 +86,20 @@ pub(super) fn trace(seed: u64, end: u64) -> WeekTrace {
     WeekTrace { machines, users: habits.lengths.len(), groups, closures: Vec::new() }
 }
 
-/// Like [`trace`], but in some large labs, the first two users share a quota.
-pub(super) fn trace_with_quota(seed: u64, end: u64) -> WeekTrace {
+/// Like [`trace`], with shares of cards, holds and retries. In some large labs, the first two users share a quota.
+pub(super) fn varied_trace(seed: u64, end: u64) -> WeekTrace {
     let mut lab = trace(seed, end);
     let has_quota = seed.is_multiple_of(2) && lab.machines.iter().map(|it| it.gpus).sum::<u32>() > QUOTA_GPUS;
-    lab.groups.iter_mut().for_each(|group| group.has_quota = has_quota && group.user < 2);
+    let rng = &mut StdRng::seed_from_u64(!seed);
+    for group in lab.groups.iter_mut().filter(|group| !group.is_service()) {
+        group.has_quota = has_quota && group.user < 2;
+        group.variation = match rng.random_range(0..20) {
+            0 | 1 if group.gpus == 1 && !group.has_quota => Some(Variation::Share(rng.random_range(10..60))),
+            2 => Some(Variation::HeldUntil(group.at + rng.random_range(10..DAY_MINUTES))),
+            3 if group.jobs == 1 => Some(Variation::Retry),
+            _ => None,
+        };
+    }
     lab
 }
 

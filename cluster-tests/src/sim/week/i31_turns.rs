@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::JobStarts;
 use super::generated::CPU_JOB_MINUTES;
-use super::lab::{QUOTA_GPUS, WeekGroup, WeekTrace, minutes_of_job};
+use super::lab::{QUOTA_GPUS, Variation, WeekGroup, WeekTrace, minutes_of_job};
 use super::planned::{PlanLab, RunningJob, SeenTurn};
 use crate::sim::invariants::Violation;
 
@@ -34,20 +34,22 @@ fn running_on<'a>(lab: &'a PlanLab, machines: &'a [usize]) -> impl Iterator<Item
     there.map(|job| (job, &lab.trace.groups[job.job.0]))
 }
 
-/// Whether a job of `group` fits on `machine` beside the running jobs that `count`.
-fn fits(lab: &PlanLab, machine: usize, group: &WeekGroup, count: impl Fn(&WeekGroup) -> bool) -> bool {
-    let machines = [machine];
-    let there = running_on(lab, &machines).filter(|(_, other)| count(other));
-    let (gpus, cpus) = there.fold((group.gpus, group.cpus), |(gpus, cpus), (_, it)| (gpus + it.gpus, cpus + it.cpus));
-    gpus <= lab.trace.machines[machine].gpus && cpus <= lab.trace.machines[machine].cpus
+fn whole_gpus(group: &WeekGroup) -> u32 {
+    if let Some(Variation::Share(_)) = group.variation { 0 } else { group.gpus }
 }
 
 impl PolicyCheck {
     /// Call it after each plan.
     pub(super) fn check(&mut self, now: u64, lab: &PlanLab) -> Result<(), Violation> {
         let turns = Vec::from_iter(lab.turns());
-        if let Some((since, minute)) = lab.promises.iter().find(|(_, minute)| **minute < now) {
-            return Err(Violation::new("I30", format!("the turn from {since} ms was to start by minute {minute}")));
+        for turn in &turns {
+            if let Some(minute) = lab.promises.get(&turn.since_unix_ms).filter(|&&minute| minute < now) {
+                let there = Vec::from_iter(running_on(lab, &turn.machines).map(|(job, group)| (job.start, group)));
+                let (group, since) = (&lab.trace.groups[turn.group], turn.minute);
+                let what =
+                    format!("{group:?}, whose turn began in {since}, was to start by {minute}; there run {there:?}");
+                return Err(Violation::new("I30", what));
+            }
         }
         self.check_turns(now, lab, &turns)?;
         check_passing(now, lab, &turns)?;
@@ -79,7 +81,7 @@ impl PolicyCheck {
             };
             // It may wait for a machine that other turns or services have. The rounds count when it has one.
             let lacks_quota = group.has_quota && quota_left < group.all_gpus();
-            let has_machine = |&machine: &usize| fits(lab, machine, group, WeekGroup::is_service);
+            let has_machine = |&machine: &usize| lab.fits(machine, turn.group, WeekGroup::is_service);
             let could_run = (0..lab.trace.machines.len())
                 .filter(has_machine)
                 .any(|it| group.nodes == 1 && turns.iter().all(|other| !other.machines.contains(&it)));
@@ -100,18 +102,18 @@ impl PolicyCheck {
         let waiting = lab.waiting.keys().map(|&number| (number, &lab.trace.groups[number]));
         let waiting = Vec::from_iter(waiting.filter(|(_, group)| group.gpus > 0 && group.can_run));
         for (machine, size) in lab.trace.machines.iter().enumerate() {
-            let free = size.gpus - running_on(lab, &[machine]).map(|(_, group)| group.gpus).sum::<u32>();
-            let is_blocked = |group: &WeekGroup| group.gpus <= size.gpus && (free < group.gpus || group.nodes > 1);
-            let is_needed = waiting.iter().any(|(_, group)| is_blocked(group))
+            let fits = |number: usize| lab.fits(machine, number, |other| other.gpus > 0);
+            let free = size.gpus.saturating_sub(running_on(lab, &[machine]).map(|(_, it)| whole_gpus(it)).sum());
+            let (fitting, blocked): (Vec<_>, Vec<_>) =
+                waiting.iter().partition(|(number, group)| group.nodes == 1 && group.gpus <= free && fits(*number));
+            let is_needed = blocked.iter().any(|&(_, group): &(usize, &WeekGroup)| group.gpus <= size.gpus)
                 || turns.iter().any(|turn| turn.machines.contains(&machine));
-            for &(number, group) in waiting.iter().filter(|(_, it)| it.nodes == 1 && it.gpus <= free && !it.has_quota) {
-                if !fits(lab, machine, group, |other| other.gpus > 0)
-                    || (is_needed && !ends_in_time(now, lab, turns, machine, number))
-                {
+            for (number, group) in fitting {
+                if group.has_quota || (is_needed && !ends_in_time(now, lab, turns, machine, number)) {
                     continue;
                 }
                 let since = before.get(&(machine, number)).copied().unwrap_or(now);
-                let lacks_cpus = !fits(lab, machine, group, |_| true);
+                let lacks_cpus = !lab.fits(machine, number, |_| true);
                 if since + IDLE_MINUTES + u64::from(lacks_cpus) * 2 * CPU_JOB_MINUTES < now {
                     let what = format!("from minute {since} to {now}, machine {machine} had GPUs for {group:?}");
                     return Err(Violation::new("I33", what));
@@ -139,7 +141,7 @@ fn ends_in_time(now: u64, lab: &PlanLab, turns: &[SeenTurn], machine: usize, num
     };
     let machines = [machine];
     let there = Vec::from_iter(running_on(lab, &machines).filter(|(_, group)| !group.is_service()));
-    let is_full_without = |turn: &SeenTurn| !fits(lab, machine, &lab.trace.groups[turn.group], |_| true);
+    let is_full_without = |turn: &SeenTurn| !lab.fits(machine, turn.group, |_| true);
     let own_turns = turns.iter().filter(|turn| turn.machines.contains(&machine));
     !there.is_empty() && there.iter().all(stays) && own_turns.into_iter().all(is_full_without)
 }
@@ -150,8 +152,8 @@ fn check_passing(now: u64, lab: &PlanLab, turns: &[SeenTurn]) -> Result<(), Viol
     let groups = &lab.trace.groups;
     let runs_since =
         |user: usize| lab.running.iter().filter(|it| groups[it.job.0].user == user).map(|it| it.start).min();
-    let frees_enough = |job: &RunningJob, group: &WeekGroup| {
-        job.machines.iter().any(|&machine| fits(lab, machine, group, |other| !std::ptr::eq(other, &groups[job.job.0])))
+    let frees_enough = |job: &RunningJob, number: usize| {
+        job.machines.iter().any(|&machine| lab.fits(machine, number, |other| !std::ptr::eq(other, &groups[job.job.0])))
     };
     let started = lab.running.iter().filter(|job| job.start == now && groups[job.job.0].gpus > 0);
     for job in started.filter(|job| runs_since(groups[job.job.0].user).is_some_and(|since| since < now)) {
@@ -160,22 +162,24 @@ fn check_passing(now: u64, lab: &PlanLab, turns: &[SeenTurn]) -> Result<(), Viol
         if passer.all_gpus() > 1
             || running_on(lab, &job.machines).any(|(_, it)| it.timeout > 0)
             || passer.jobs > 1
+            || passer.variation.is_some()
             || passer.cpus > 4
         {
             continue;
         }
         let waiting = lab.waiting.keys().map(|&number| &groups[number]).filter(|group| group.gpus > 0);
-        let is_passed = |group: &&WeekGroup| {
+        let is_passed = |&&number: &&usize| {
+            let group = &groups[number];
             group.gpus > 1
                 && !group.has_quota
                 && group.nodes == 1
-                && fits(lab, machine, group, WeekGroup::is_service)
+                && lab.fits(machine, number, WeekGroup::is_service)
                 && runs_since(group.user).is_none()
-                && !lab.running.iter().any(|it| frees_enough(it, group))
+                && !lab.running.iter().any(|it| frees_enough(it, number))
                 && turns.iter().all(|turn| groups[turn.group].user != group.user && !turn.machines.contains(&machine))
                 && waiting.clone().all(|other| other.user == group.user || runs_since(other.user).is_some())
         };
-        if let Some(group) = waiting.clone().find(is_passed) {
+        if let Some(group) = lab.waiting.keys().find(is_passed).map(|&number| &groups[number]) {
             return Err(Violation::new("I31", format!("in minute {now}, {passer:?} has passed {group:?}")));
         }
     }

@@ -34,6 +34,16 @@ const MACHINES: [Machine; 9] = {
     [large, large, medium, medium, medium, medium, small, small, Machine { gpus: 0, kind: 'D', cpus: 32 }]
 };
 
+/// What only the plan plays, because the central scheduler knows none of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Variation {
+    /// It needs this many GiB of a card.
+    Share(u64),
+    HeldUntil(u64),
+    /// Its first attempt fails after half of its time.
+    Retry,
+}
+
 /// One job, or an array.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WeekGroup {
@@ -53,6 +63,7 @@ pub(crate) struct WeekGroup {
     pub(crate) is_preemptible: bool,
     /// Whether the lab has enough equal machines of its size.
     pub(crate) can_run: bool,
+    pub(crate) variation: Option<Variation>,
     /// `u64::MAX` if nobody cancels it.
     pub(crate) cancelled_at: u64,
 }
@@ -118,6 +129,7 @@ pub(super) const ONE_GPU: WeekGroup = WeekGroup {
     has_quota: false,
     is_preemptible: false,
     can_run: true,
+    variation: None,
     cancelled_at: u64::MAX,
 };
 

@@ -37,7 +37,7 @@ pub(super) fn shrink(mut trace: WeekTrace, end: u64, mut violation: Violation) -
 /// The first violation.
 pub fn check_lab(seed: u64, days: u64) -> Result<(), Violation> {
     let end = days * DAY_MINUTES;
-    play_with_plan(&generated::trace_with_quota(seed, end), end)?;
+    play_with_plan(&generated::varied_trace(seed, end), end)?;
     let contest = generated::contest(seed);
     let (mut lab, mut starts) = (PlanLab::new(&contest), JobStarts::new());
     (0..CONTEST_MINUTES).for_each(|now| _ = lab.minute(now, &mut starts));
@@ -51,5 +51,5 @@ pub fn check_lab(seed: u64, days: u64) -> Result<(), Violation> {
 pub fn shrunk_lab(seed: u64, days: u64) -> Result<(), Violation> {
     let end = days * DAY_MINUTES;
     check_lab(seed, days)
-        .map_err(|it| if it.invariant == "I32" { it } else { shrink(generated::trace_with_quota(seed, end), end, it) })
+        .map_err(|it| if it.invariant == "I32" { it } else { shrink(generated::varied_trace(seed, end), end, it) })
 }

@@ -1,7 +1,7 @@
 //! Plays a trace with the plan alone, and with the true times of its rules. No node runs, so a week takes a moment, and
 //! hundreds of labs can be checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::cluster::message::{Accepting, Advert};
 use proto::cluster::turns::{HeldTurn, use_turn};
@@ -16,7 +16,7 @@ use rules::scheduling::plan::{
 
 use super::JobStarts;
 use super::cores::{gpus_of, spec};
-use super::lab::{QUOTA_GPUS, WeekTrace, minutes_of_job};
+use super::lab::{QUOTA_GPUS, Variation, WeekGroup, WeekTrace, minutes_of_job};
 
 const MINUTE_MS: u64 = 60_000;
 /// Minutes between two plans if nothing ends or arrives.
@@ -46,6 +46,9 @@ pub(super) struct PlanLab<'a> {
     /// The numbers of the submitted groups with waiting jobs, and the index of the next job of each.
     pub(super) waiting: BTreeMap<usize, u32>,
     pub(super) running: Vec<RunningJob>,
+    /// The minute from which each of these groups waits: after a hold, or after a failure.
+    later: BTreeSet<(u64, usize)>,
+    retried: BTreeSet<usize>,
     turns: Vec<HeldTurn>,
     /// For each turn, the earliest minute by which a plan has promised its start.
     pub(super) promises: BTreeMap<u64, u64>,
@@ -77,8 +80,19 @@ impl<'a> PlanLab<'a> {
         for seen in view.nodes.values_mut() {
             (seen.liveness, seen.connected) = (Some(Liveness::Alive), true);
         }
-        let (specs, waiting, running, turns, promises) = Default::default();
-        Self { trace, view, specs, waiting, running, turns, promises, past_usage: vec![0.0; trace.users] }
+        let (specs, waiting, running, later, retried, turns, promises) = Default::default();
+        Self {
+            trace,
+            view,
+            specs,
+            waiting,
+            running,
+            later,
+            retried,
+            turns,
+            promises,
+            past_usage: vec![0.0; trace.users],
+        }
     }
 
     pub(super) fn turns(&self) -> impl Iterator<Item = SeenTurn> {
@@ -124,13 +138,24 @@ impl<'a> PlanLab<'a> {
     }
 
     fn submit(&mut self, now: u64) -> bool {
-        let before = self.specs.len();
         while let Some(group) = self.trace.groups.get(self.specs.len()).filter(|group| group.at <= now) {
             self.view.groups.insert(group_of(self.specs.len()), Box::default());
-            self.waiting.insert(self.specs.len(), 0);
+            let from = if let Some(Variation::HeldUntil(minute)) = group.variation { minute } else { now };
+            self.later.insert((from, self.specs.len()));
             self.specs.push(GroupSpec { timeout_s: group.timeout * 60, ..spec(group) });
         }
-        before < self.specs.len()
+        let (groups, before) = (&self.trace.groups, self.waiting.len());
+        let ready = self.later.extract_if(.., |(from, _)| *from <= now).filter(|it| now < groups[it.1].cancelled_at);
+        self.waiting.extend(ready.map(|(_, number)| (number, 0)));
+        before < self.waiting.len()
+    }
+
+    /// Whether a job of the group `number` fits on `machine` beside the running jobs that `count`.
+    pub(super) fn fits(&self, machine: usize, number: usize, count: impl Fn(&WeekGroup) -> bool) -> bool {
+        let (node, mut used) = (node_of(machine), Reservation::default());
+        let places = self.running.iter().filter(|it| count(&self.trace.groups[it.job.0])).flat_map(|it| &it.places);
+        places.filter(|place| place.node == node).for_each(|place| used.add(&place.reservation));
+        self.view.nodes[&node].capacity.fits(&self.specs[number].requirement, &used)
     }
 
     fn state(&self, now_unix_ms: u64) -> PlanState<'_> {
@@ -169,7 +194,7 @@ impl<'a> PlanLab<'a> {
         for job in plan.jobs {
             match (job.room, job.turn) {
                 (PlannedRoom::Now(places), _) => _ = starts.insert(self.start(now, numbers[job.waiting], places), now),
-                (PlannedRoom::Kept(gap), Some(turn)) if gap.latest_ms < FOREVER => {
+                (PlannedRoom::Kept(gap), Some(turn)) if gap.latest_ms < FOREVER && !gap.nodes.is_empty() => {
                     let minute = now + gap.latest_ms.div_ceil(MINUTE_MS);
                     let promise = self.promises.entry(plan.turns[turn].since_unix_ms).or_insert(minute);
                     *promise = minute.min(*promise);
@@ -185,7 +210,10 @@ impl<'a> PlanLab<'a> {
         let (group, index) = (&self.trace.groups[number], self.waiting.remove(&number).unwrap_or(0));
         self.waiting.extend((index + 1 < group.jobs).then_some((number, index + 1)));
         use_turn(&mut self.turns, group_of(number), places[0].node);
-        let end = (now + minutes_of_job(group.minutes, index)).min(group.cancelled_at);
+        let fails = group.variation == Some(Variation::Retry) && self.retried.insert(number);
+        let minutes = minutes_of_job(group.minutes, index).div_ceil(1 + u64::from(fails));
+        let end = (now + minutes).min(group.cancelled_at);
+        self.later.extend(fails.then_some((end, number)));
         let machines = places.iter().map(|place| machine_of(&place.node)).collect();
         self.running.push(RunningJob { job: (number, index), places, machines, start: now, end });
         (number, index)

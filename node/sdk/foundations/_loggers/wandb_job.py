@@ -25,7 +25,12 @@ _quiet_until: dict[str, float] = {}
 def description(settings: Any) -> dict[str, str]:
     """The tags that stand for a run."""
     name = "" if settings.run_name == f"dummy-{settings.run_id}" else settings.run_name
-    values = {"wandb.name": name, ID_TAG: settings.run_id, "group": settings.run_group, "job_type": settings.run_job_type}
+    values = {
+        "wandb.name": name,
+        ID_TAG: settings.run_id,
+        "group": settings.run_group,
+        "job_type": settings.run_job_type,
+    }
     return {**dict.fromkeys(settings.run_tags or (), ""), **{key: str(value) for key, value in values.items() if value}}
 
 
