@@ -164,8 +164,7 @@ impl Plan {
 }
 
 /// Goes through the waiting jobs in their order. A job starts if it has room now, and delays no job for which room is
-/// kept. Otherwise its first gap is kept for it. It gets a turn once room idles for it, or a later job takes room that
-/// it could have used.
+/// kept. Otherwise its first gap is kept for it. It gets a turn once room idles for it, or a later job passes it.
 pub fn plan<'a>(
     state: &PlanState<'a>,
     now_unix_ms: u64,
@@ -176,6 +175,8 @@ pub fn plan<'a>(
     let mut lines = Lines::new(state, &mut plan.turns);
     let mut rooms = PlanRooms::new(state, now_unix_ms, catalog, access);
     rooms.close_for(lines.waiting_turns().map(|at| &plan.turns[at]));
+    // A turn that has no gap yet will come first under its quota when it has one.
+    let mut is_quota_in_doubt = false;
     while let Some(next) = lines.next_job() {
         let (job, turn) = (&state.waiting[next.waiting], next.turn.map(|at| &plan.turns[at]));
         turn.into_iter().for_each(|turn| rooms.open_for(turn));
@@ -186,7 +187,10 @@ pub fn plan<'a>(
                 plan.give_turn(group, kept, now_unix_ms);
             }
             plan.jobs.push(planned(PlannedRoom::Now(places)));
-        } else if let Some((gap, idles_room)) = next.may_keep.then(|| rooms.keep(job, turn)).flatten() {
+        } else if let Some((mut gap, idles_room)) = next.may_keep.then(|| rooms.keep(job, turn)).flatten() {
+            if is_quota_in_doubt && state.view.policy.limits(job.spec) {
+                gap.latest_ms = FOREVER;
+            }
             let (at, in_the_way) = (plan.jobs.len(), gap.jobs_in_the_way);
             if let Some(turn) = next.turn {
                 plan.turns[turn].nodes.clone_from(&gap.nodes);
@@ -203,7 +207,11 @@ pub fn plan<'a>(
             }
         } else {
             lines.skip(&next);
-            if next.turn.is_none() && next.is_first_of_size && !job.spec.requirement.is_preemptible() {
+            if let Some(turn) = next.turn {
+                // Later turns may take these nodes now, and must not lose them again.
+                plan.turns[turn].nodes.clear();
+                is_quota_in_doubt |= state.view.policy.limits(job.spec);
+            } else if next.is_first_of_size && !job.spec.requirement.is_preemptible() {
                 rooms.note_unserved(job, None, next.may_keep);
             }
         }
