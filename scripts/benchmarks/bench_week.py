@@ -1,4 +1,4 @@
-"""The figures of scripts/bench for simulated weeks of a busy lab, beside a central scheduler. No node runs."""
+"""The figures of scripts/bench for simulated weeks of generated labs, beside a central scheduler. No node runs."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from benchmarks.figures import Figure
 from benchmarks.harness import SLOTS, Bench
 from testing.lab import ROOT
 
-GENERATED_LABS = 100
-WEEKS = 3
+LABS = 100
 # The rules were tuned on lower seeds.
 FIRST_SEED = 1_000
 ROWS = (
@@ -32,36 +31,17 @@ Week = Dict[str, Dict[str, float]]
 def measure(bench: Bench) -> Iterator[Figure]:
     """WEEK_SIM can name the simulator."""
     simulator = os.environ.get("WEEK_SIM") or build_simulator()
-    count = bench.size(WEEKS, 1)
-    common = [simulator, "--week", "--days", str(bench.size(7, 1))]
-    labs = range(FIRST_SEED, FIRST_SEED + bench.size(GENERATED_LABS, 1))
-    generated = [[*common, "--seed", str(seed), "--generated"] for seed in labs]
-    plain = [[*common, "--seed", str(FIRST_SEED + number)] for number in range(count)]
-    with_quota = [[*common, "--seed", str(FIRST_SEED + count + number), "--quota"] for number in range(count)]
-    commands = plain + with_quota + generated
+    common = [simulator, "--week", "--generated", "--days", str(bench.size(7, 1))]
+    commands = [[*common, "--seed", str(FIRST_SEED + number)] for number in range(bench.size(LABS, 1))]
     with ThreadPoolExecutor(SLOTS) as pool:
         played = list(pool.map(play, commands))
     weeks = [week for week, _ in played]
-    for kind, of_kind in (
-        ("generated labs", weeks[2 * count :]),
-        ("weeks of one lab", weeks[:count]),
-        ("weeks with a quota", weeks[count : 2 * count]),
-    ):
-        for task, key, factor, unit in ROWS:
-            ours, central = (
-                factor * statistics.fmean(it[name][key] for it in of_kind) for name in ("fnode", "central")
-            )
-            figure = f"{ours:.1f} {unit}, or {ours / central:.2f} × the central scheduler's {central:.1f} {unit}"
-            yield Figure(f"{task}, mean of {len(of_kind)} {kind}", figure)
+    for task, key, factor, unit in ROWS:
+        ours, central = (factor * statistics.fmean(it[name][key] for it in weeks) for name in ("fnode", "central"))
+        figure = f"{ours:.1f} {unit}, or {ours / central:.2f} × the central scheduler's {central:.1f} {unit}"
+        yield Figure(f"{task}, mean of {len(weeks)} labs", figure)
     ours, central = (sum(week[name]["has_starved"] for week in weeks) for name in ("fnode", "central"))
-    yield Figure(
-        "weeks in which a submission starts no job for 7 days",
-        f"{ours}, and {central} with the central scheduler",
-    )
-    yield Figure(
-        "starts that the queue has shown as a bound, and that were checked",
-        str(sum(week["fnode"]["bounds_checked"] for week in weeks)),
-    )
+    yield Figure("labs in which a submission starts no job for 7 days", f"{ours}, and {central} with the central scheduler")
     if failed := [" ".join(argv[1:]) for argv, (_, is_right) in zip(commands, played) if not is_right]:
         raise RuntimeError(f"{len(failed)} weeks break an invariant; reproduce one with: sim {failed[0]}")
 

@@ -163,13 +163,14 @@ fn any_group(at: u64, rng: &mut StdRng) -> WeekGroup {
     WeekGroup { minutes, timeout, ..group }
 }
 
-/// What is left from the night before. Under the quota, a large job waits between two arrays. Another user's urgent
+/// What is left from the night before. Two users fill their quota at once, and a large job waits between arrays. Another user's urgent
 /// jobs wait behind a sweep.
-fn first_hours() -> [WeekGroup; 5] {
+fn first_hours() -> [WeekGroup; 6] {
     let sweep = WeekGroup { at: 2, user: 2, jobs: 300, minutes: 30, ..ONE_GPU };
     let under_quota = WeekGroup { user: USERS - 1, ..sweep };
     [
         WeekGroup { jobs: QUOTA_GPUS, ..under_quota },
+        WeekGroup { jobs: QUOTA_GPUS, user: USERS - 2, ..under_quota },
         WeekGroup { at: 4, jobs: 1, gpus: 8, cpus: 32, ..under_quota },
         WeekGroup { at: 5, ..under_quota },
         WeekGroup { at: 5, ..sweep },
