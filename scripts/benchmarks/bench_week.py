@@ -41,7 +41,9 @@ def measure(bench: Bench) -> Iterator[Figure]:
         figure = f"{ours:.1f} {unit}, or {ours / central:.2f} × the central scheduler's {central:.1f} {unit}"
         yield Figure(f"{task}, mean of {len(weeks)} labs", figure)
     ours, central = (sum(week[name]["has_starved"] for week in weeks) for name in ("fnode", "central"))
-    yield Figure("labs in which a submission starts no job for 7 days", f"{ours}, and {central} with the central scheduler")
+    yield Figure(
+        "labs in which a submission starts no job for 7 days", f"{ours}, and {central} with the central scheduler"
+    )
     if failed := [" ".join(argv[1:]) for argv, (_, is_right) in zip(commands, played) if not is_right]:
         raise RuntimeError(f"{len(failed)} weeks break an invariant; reproduce one with: sim {failed[0]}")
 

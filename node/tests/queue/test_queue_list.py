@@ -157,9 +157,7 @@ class QueueList(cases.Nodes):
         until(lambda: [gpu["state"] for gpu in self.queue()["gpus"]].count("reserved") == 3)
         until(lambda: self.queue()["waiting"][0]["start"]["is_bound"])
         large, small = self.queue()["waiting"]
-        self.assertEqual(
-            (large["job"]["name"], large["start"]["is_bound"], small["start"]["is_bound"]), ("whole-node", True, False)
-        )
+        self.assertEqual((large["job"]["name"], small["start"]), ("whole-node", None))
         self.assertEqual(round(large["start"]["in_ms"] / HOUR_MS), 7 * 24)
         self.assertIn("3 GPUs are reserved for bob's job whole-node", self.fnode("job", "explain", "small"))
         self.assertIn("0/4, 3 reserved", self.fnode("status"))
