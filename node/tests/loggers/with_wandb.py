@@ -131,9 +131,9 @@ class Calls(LoggerCase):
                 run.log({"test_acc": 0.68})
         """)
         self.assertEqual(self.curves(second), {"test_acc": [(2, 0.68)]})
-        (row,) = json.loads(self.ok("jobs", "--json", "--params", "--where", "tag:wandb.id = to-resume"))["jobs"]
-        self.assertEqual(row["experiment"]["jobs"], [first, second])
-        self.assertEqual({name: it["last"] for name, it in row["metrics"].items()}, {"loss": 1, "test_acc": 0.68})
+        self.assertEqual(self.job(second)["experiment"]["jobs"], [first, second])
+        rows = self.ok("jobs", "--metrics", "--where", "tag:wandb.id = to-resume")
+        self.assertEqual((rows.count("completed"), "0.68" in rows, "0.11" in rows), (1, True, False), rows)
 
     def test_without_an_account(self):
         self.assertEqual(list(self.assert_everything(self.train(EVERYTHING)).rglob("*.wandb")), [])

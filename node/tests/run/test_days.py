@@ -143,6 +143,13 @@ class Overlaps:
         self.assertIn("an earlier job has also written model", second())
         self.assertEqual((os.listdir(self.project), self.read("model")), (["model"], "new\n"))
 
+    def test_no_row_is_lost_of_a_table_that_two_runs_have_begun(self):
+        for table, order in ("in-order.csv", 1), ("reversed.csv", -1):
+            runs = [self.start(f"WAIT; echo {name} >> {table}") for name in ("old", "new")]
+            for finish in runs[::order]:
+                finish()
+            self.assertEqual([it.read_text() for it in sorted(self.project.glob(table + "*"))], ["new\n", "old\n"])
+
     def test_a_file_that_is_written_again_stays_with_the_other_files_of_its_job(self):
         script = "WAIT; echo {} > config; echo {} > model; {} table"
         for order in 1, -1:
