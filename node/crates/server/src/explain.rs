@@ -132,8 +132,8 @@ fn help_for_room(explanation: &Explanation) -> String {
             "ask its user to stop it, or to start it on another node; see fnode queue".to_owned()
         }
         None if obstacles.iter().any(|it| matches!(it, Some(NodeObstacle::Reserved { gpus: 1.., .. }))) => format!(
-            "it may use reserved GPUs if it ends in time, as after fnode job edit {} --timeout 1h, or if it is \
-             preemptible; {SEE_QUEUE}",
+            "it may use reserved GPUs if it is preemptible, or ends in time; say how long it runs at most with \
+             fnode job edit {} --timeout TIME, or {SEE_QUEUE}",
             explanation.job.group
         ),
         None => SEE_QUEUE.to_owned(),

@@ -27,7 +27,7 @@ const NEXT_PART_WITHIN: Duration = Duration::from_secs(3);
 
 /// Whether coordinators write this document about people themselves. It changes no quota and no booking.
 fn is_of_core(name: &str) -> bool {
-    name.starts_with("usage/") || name.starts_with("turns/")
+    name.starts_with("usage/")
 }
 
 impl Core {

@@ -35,7 +35,8 @@ impl<'a> UnservedJobs<'a> {
     }
 
     /// A later job of `user` takes free room. Returns the jobs that get a turn for that, with their kept gaps. One that
-    /// fits into the place of a single job needs none, unless it is her own, whose place in the order this start costs.
+    /// fits into the place of a single job needs none. But the earlier jobs of `user` get one, because this start
+    /// raises the share of that user.
     pub(super) fn pass(&mut self, user: &str, has_gpus: bool) -> Vec<(GroupId, Option<usize>)> {
         let passed =
             self.0.iter_mut().filter(|job| job.has_gpus == has_gpus && (job.user == user || !job.fits_one_slot));
