@@ -92,7 +92,8 @@ class Endings(unittest.TestCase):
         ends = self.begin("ends", """[ ! -e "$0" ] || exit 1; trap 'echo whole > model; exit 0' USR1""")
         self.lab.stop("a")
         os.kill(ends, signal.SIGUSR1)
-        until(lambda: ends not in self.lab.processes("a"))
+        # A process stays listed until the runner has seen its exit. Before that, the shutdown could be its cause.
+        until(lambda: not os.path.exists(f"/proc/{ends}"))
         self.end_runner()
         self.lab.run("a", "wait", "saves", "ends")
         self.assertIn("900\nbest\n", self.lab.run("a", "logs", "saves"))
