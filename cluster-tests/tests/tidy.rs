@@ -94,10 +94,6 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("sweeps", "jobs", "a trial that reports is a running job"),
 ];
 
-/// The modules of the server that may know all features, although features import them: the state of the router and
-/// the table of routes.
-const SERVER_HUBS: [&str; 2] = ["routes", "state"];
-
 /// One of our source files.
 struct Source {
     /// Relative to the workspace, with `/`.
@@ -345,9 +341,7 @@ fn names_feature(line: &str, feature: &str) -> bool {
 
 #[test]
 fn modules_of_the_server_form_no_cycle() {
-    let mut used = imports(&sources(), "node/crates/server/src/");
-    used.retain(|(user, _)| !SERVER_HUBS.contains(&user.as_str()));
-    assert_no_cycle(used, &[("handlers", "lookup")]);
+    assert_no_cycle(imports(&sources(), "node/crates/server/src/"), &[("handlers", "lookup"), ("routes", "route")]);
 }
 
 #[test]

@@ -120,15 +120,14 @@ async fn run(
         socket: listener.socket().map(|path| path.display().to_string()).unwrap_or_default(),
         settings,
         is_new_cluster,
-        web: WebFiles::new(assets::web_ui()),
     };
     let features = Features { services: &services::Feature, mlflow: mlflow::new };
-    let api = Api { node: handle.clone(), facts: Arc::new(facts), features };
+    let api = Api { node: handle.clone(), facts: Arc::new(facts) };
     let (close, closing) = watch::channel(false);
     let directory = server::Directory::new(handle.clone());
     let controllers = (!handle.is_temporary())
         .then(|| [server::controllers::start(&handle), services::start_controllers(&handle, directory.clone())]);
-    let served = tokio::spawn(listener.serve(api, directory, closing));
+    let served = tokio::spawn(listener.serve(api, (features, WebFiles::new(assets::web_ui())), directory, closing));
     notices.iter().for_each(|notice| say(&format!("fnode: {notice}")));
     let info: NodeInfo = Client::new(home.dir()).get("/node").await?;
     output.print(&info, |info| greeting(info, is_new_cluster))?;

@@ -187,7 +187,7 @@ def web_tests() -> Iterator[Suite]:
     wants = {"workspace": "jupyterlab", "tools": "jupyterlab science"}
     for path in sorted(set(ROOT.glob("node/web/tests/*/*.test.js")) - set(units)):
         name = path.name[: -len(".test.js")]
-        tier = GATE if name in ("jobs", "numbers", "projects") else THOROUGH
+        tier = GATE if name in ("actions", "jobs", "numbers", "projects") else THOROUGH
         skip = without("npm") or without("chromium")
         yield kinds.node_tests(f"web/{name}", [path], tier, wants=wants.get(name, ""), skip=skip)
 

@@ -184,6 +184,6 @@ class Colleagues(unittest.TestCase):
         self.assertEqual(len(jobs), 2)
         for job in jobs:
             shown = self.call("bob", "job", "show", job["id"])
-            self.assertTrue("*" * 13 in shown and "OF-A-FILE" not in shown, shown)
+            self.assertTrue(re.search(r"ValueError: \W{4}\*", shown) and "OF-A-FILE" not in shown, shown)
         for part in "store", "blobs":
             self.assertEqual(files_with(self.lab.home("a") / part, b"hf_madeUp0123"), [])

@@ -54,6 +54,12 @@ class Streams(desk_case.DeskCase):
             )
         self.assertEqual(sorted(self.fnode("logs").stdout.split()), ["progress", "result"])
 
+    def test_a_redirected_output_has_no_mask_and_the_log_has(self):
+        command = """sh -c 'echo "test set, ****"; printf tes; sleep 0.3; printf t'"""
+        done = self.shell(f"DB_PASSWORD=test RUN {command}")
+        self.assertEqual(done.stdout, self.shell(command).stdout)
+        self.assertNotIn("test", self.fnode("logs").stdout)
+
     def test_one_file_for_both_outputs_keeps_their_order(self):
         done = self.shell("RUN sh -c 'for n in 1 3 5; do echo $n; echo $((n + 1)) >&2; done' 2>&1")
         self.assertIn(b"1\n2\n3\n4\n5\n6\n", done.stdout)

@@ -62,6 +62,9 @@ pub(crate) const CORRECTED_PARAMS: FieldTag<([u8; 8], BTreeMap<String, String>)>
 /// A [`crate::experiment::used::UsedFiles`] with its attempt.
 pub(crate) const USED: FieldTag<(crate::AttemptId, [u8; 16], Vec<u32>)> = FieldTag(65, PhantomData);
 
+/// The big-endian number of dropped files, and a list of [`crate::experiment::dropped::SmallerBundle`] as JSON.
+pub(crate) const DROPPED: FieldTag<([u8; 8], String)> = FieldTag(66, PhantomData);
+
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedFields(BTreeMap<u16, Vec<u8>>);
@@ -76,6 +79,10 @@ impl TaggedFields {
     /// The value is not of the type of its tag.
     pub fn get<T: DeserializeOwned>(&self, tag: &FieldTag<T>) -> Result<Option<T>, DecodeError> {
         self.0.get(&tag.0).map(|bytes| decode_body(bytes)).transpose()
+    }
+
+    pub(crate) fn remove<T>(&mut self, tag: &FieldTag<T>) {
+        self.0.remove(&tag.0);
     }
 
     /// Of two values with one tag, the greater bytes win. So the order of events does not matter.

@@ -1,6 +1,7 @@
 //! What attempts have reserved and really used, by week. It is computed from the records of jobs, and not stored.
 
-use crate::history::record::AttemptRecord;
+use crate::history::event::{Event, Mark};
+use crate::history::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord};
 use crate::model::job::GroupSpec;
 
 pub const WEEK_MS: u64 = 7 * 24 * HOUR_MS;
@@ -67,18 +68,37 @@ pub fn week_of(unix_ms: u64) -> u64 {
 
 /// The hours that a job has saved because it has reused another one, with the start of their week.
 #[must_use]
-pub fn saved_hours(spec: &GroupSpec, job: &crate::history::record::JobRecord) -> Option<(u64, JobHours)> {
+pub fn saved_hours(spec: &GroupSpec, job: &JobRecord) -> Option<(u64, JobHours)> {
     let hours = crate::reuse::origin(job)?.1 as f64 / HOUR_MS as f64;
     let saved = |milli: f64| ResourceHours { saved: hours * milli / 1e3, ..ResourceHours::default() };
     let (cpu, gpu) = (saved(spec.requirement.cpu_milli.into()), saved(spec.requirement.gpu_milli() as f64));
     Some((week_of(job.outcome.as_ref()?.hlc.unix_ms), JobHours { cpu, gpu }))
 }
 
+fn lost_tag(epoch: u32, number: u32) -> String {
+    format!("fnode=lost {epoch}.{number}")
+}
+
+/// If `event` gives an attempt up, the event that notes when. Its resources were reserved until then.
+#[must_use]
+pub fn lost_end_event(event: &Event, unix_ms: u64) -> Option<Event> {
+    let Event::AttemptLost { attempt, .. } = event else { return None };
+    let mark = Mark::Tagged { key: lost_tag(attempt.epoch, attempt.number), value: unix_ms.to_string() };
+    Some(Event::Marked { job: attempt.job, mark })
+}
+
+/// When an attempt of the job with the record `job` was given up.
+#[must_use]
+pub fn lost_unix_ms(group: &GroupRecord, job: &JobRecord, attempt: AttemptKey) -> Option<u64> {
+    let tag = lost_tag(attempt.epoch, attempt.number);
+    job.marks.tags.get(&tag).or_else(|| group.marks.tags.get(&tag))?.1.as_ref()?.parse().ok()
+}
+
 /// The hours of an attempt between `since_unix_ms` and now, with the start of each week.
 #[must_use]
 pub fn hours_by_week(
     spec: &GroupSpec,
-    attempt: &AttemptRecord,
+    (attempt, lost_unix_ms): (&AttemptRecord, Option<u64>),
     since_unix_ms: u64,
     now_unix_ms: u64,
 ) -> Vec<(u64, JobHours)> {
@@ -91,7 +111,7 @@ pub fn hours_by_week(
         Some(finished) => finished.ended_unix_ms,
         None if attempt.is_running() => now_unix_ms,
         // Nobody has seen the end of a lost attempt.
-        None => metric("system/memory_bytes").map_or(start, |metric| metric.at_unix_ms),
+        None => lost_unix_ms.or(metric("system/memory_bytes").map(|metric| metric.at_unix_ms)).unwrap_or(start),
     };
     let total = finished
         .filter(|it| it.usage.cpu_ms > 0 && end.saturating_sub(start) >= MEASURED_MIN_MS)
@@ -132,7 +152,7 @@ mod tests {
         let record = AttemptRecord { finished: Some(Box::new(end)), ..AttemptRecord::default() };
         let seen =
             |since| {
-                let weeks = hours_by_week(&spec, &record, since, MONDAY + WEEK_MS).into_iter();
+                let weeks = hours_by_week(&spec, (&record, None), since, MONDAY + WEEK_MS).into_iter();
                 Vec::from_iter(weeks.map(|(week, it)| {
                     (week, it.cpu.reserved, it.cpu.used_share(), it.gpu.reserved, it.gpu.used_share())
                 }))
@@ -147,15 +167,17 @@ mod tests {
         let mut end = finished(attempt(7, 1, 1), Ending::Exited { code: 0 });
         (end.started_unix_ms, end.ended_unix_ms, end.usage.cpu_ms) = (MONDAY, MONDAY + 5, 1);
         let record = AttemptRecord { finished: Some(Box::new(end)), ..AttemptRecord::default() };
-        assert!(hours_by_week(&spec(100), &record, 0, MONDAY + HOUR_MS)[0].1.cpu.used_share().is_none());
+        assert!(hours_by_week(&spec(100), (&record, None), 0, MONDAY + HOUR_MS)[0].1.cpu.used_share().is_none());
     }
 
     #[test]
     fn a_running_attempt_counts_until_now_and_a_lost_one_does_not() {
         let running = AttemptRecord { started_unix_ms: Some(MONDAY), ..AttemptRecord::default() };
-        assert_eq!(hours_by_week(&spec(1_000), &running, 0, MONDAY + HOUR_MS)[0].1.cpu.reserved, 1.0);
+        assert_eq!(hours_by_week(&spec(1_000), (&running, None), 0, MONDAY + HOUR_MS)[0].1.cpu.reserved, 1.0);
         let lost = AttemptRecord { lost: Some(LostReason::NodeDown), ..running };
-        assert!(hours_by_week(&spec(1_000), &lost, 0, MONDAY + HOUR_MS).is_empty());
+        assert!(hours_by_week(&spec(1_000), (&lost, None), 0, MONDAY + HOUR_MS).is_empty());
+        let given_up = hours_by_week(&spec(1_000), (&lost, Some(MONDAY + HOUR_MS)), 0, MONDAY + WEEK_MS);
+        assert_eq!(given_up[0].1.cpu.reserved, 1.0);
     }
 
     fn with_three_gpus() -> GroupSpec {
@@ -222,7 +244,7 @@ mod tests {
                 tracked: Some(Box::new(Tracked { revision: 1, summary, files: None })),
                 ..AttemptRecord::default()
             };
-            let (_, hours) = hours_by_week(&with_three_gpus(), &attempt, 0, MONDAY + WEEK_MS)[0];
+            let (_, hours) = hours_by_week(&with_three_gpus(), (&attempt, None), 0, MONDAY + WEEK_MS)[0];
             assert_eq!((hours.cpu.used_share(), hours.gpu.reserved), (Some(cpu_share), 6.0));
             assert_near(hours.gpu.used_share().unwrap(), 0.4, 1e-9);
         }

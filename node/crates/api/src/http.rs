@@ -17,6 +17,8 @@ pub const OFFSET_HEADER: &str = "fnode-offset";
 pub const REQUEST_HEADER: &str = "fnode-request";
 /// Request header that marks a request which may have arrived before, because its response was lost.
 pub const REPEATED_HEADER: &str = "fnode-repeated";
+/// Asks for the [`crate::Preview`] of a change, in place of the change.
+pub const PREVIEW_HEADER: &str = "fnode-preview";
 
 /// Request header with a random challenge. A client on loopback sends it before its token, to check that it talks to
 /// the right node.

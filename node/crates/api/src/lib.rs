@@ -63,6 +63,30 @@ pub mod workspace;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// Some fields of an object, with their new values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(value_type = Object)]
+pub struct FieldChanges(pub serde_json::Map<String, serde_json::Value>);
+
+impl FieldChanges {
+    /// # Errors
+    /// A field is unknown, or its value has another type.
+    pub fn applied_to<T: Serialize + serde::de::DeserializeOwned>(&self, present: &T) -> Result<T, error::ErrorBody> {
+        let changed = serde_json::to_value(present).and_then(|mut all| {
+            all.as_object_mut().into_iter().for_each(|fields| fields.extend(self.0.clone()));
+            serde_json::from_value(all)
+        });
+        changed.map_err(|why| error::ErrorBody::bad_input(why.to_string(), "correct the changed fields"))
+    }
+}
+
+/// What a change would do. It answers a request with the header `fnode-preview`, which changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Preview {
+    /// What would stop, restart, be lost or serve something else, each as a sentence for people.
+    pub effects: Vec<String>,
+}
+
 /// The result of an operation that changed something and returns no data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Done {

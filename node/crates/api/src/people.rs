@@ -250,6 +250,8 @@ pub struct AuditEntry {
     pub from: String,
     /// The method and the route, such as `POST /jobs/{id}/stop`.
     pub action: String,
+    /// What was done to what, in words. Empty in entries of releases before 0.7.0.
+    pub what: String,
     /// The object, and for a change of permissions the new value.
     pub target: String,
     pub project: String,

@@ -44,6 +44,9 @@ pub struct ScheduleSettings {
     pub paused: Option<bool>,
     /// The job that each tick submits. It cannot have `after`, and its `id` is ignored.
     pub job: Option<SubmitRequest>,
+    /// Fields of the present job that change. Its others stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job_changes: Option<crate::FieldChanges>,
     /// The pipeline that each tick runs instead of a job. Its `id` is ignored.
     pub pipeline: Option<PipelineRequest>,
     /// The variables of the caller. The work gets them if this change makes it the caller's.

@@ -193,6 +193,9 @@ pub struct Curves {
 /// Points in the order in which they were logged, as three lists of equal length.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Curve {
+    /// For a pipeline, the job that has logged it, and its name there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<[String; 2]>,
     pub job: String,
     pub key: String,
     /// Number of all points of the metric.

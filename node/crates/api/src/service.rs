@@ -113,6 +113,9 @@ pub struct UpdateServiceRequest {
     /// Options of `fnode submit` that change, such as `--gpus=2`, `--timeout=none` or `--warm=false`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
+    /// Whether the given models replace only those with the same names. Otherwise they replace all.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_other_models: bool,
     /// Percent of the traffic for the new revision. The default is 100.
     pub canary_percent: Option<u8>,
     /// Whether the new revision gets only copies of requests, whose responses are dropped.
@@ -227,6 +230,9 @@ pub struct RevisionInfo {
     pub job: String,
     /// References of its models, with their labels.
     pub models: Vec<String>,
+    /// The same as they were given, such as `digits@champion`.
+    #[serde(default)]
+    pub references: Vec<String>,
     pub user: String,
     pub created_unix_ms: u64,
     /// Percent of the traffic that it should get.

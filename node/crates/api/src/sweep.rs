@@ -226,6 +226,9 @@ pub struct TrialInfo {
     pub params: BTreeMap<String, Value>,
     /// The value of the objective that its `summary` names. Absent if there is none, or if it is not finite.
     pub value: Option<f64>,
+    /// `nan`, `inf` or `-inf`, if that is the value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_finite: Option<String>,
     /// The mean value of the completed trials that differ from this one only in their seeds. Trials are ranked by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mean: Option<f64>,

@@ -173,7 +173,8 @@ impl SubmittedRun<'_> {
         if self.uses_cache {
             submit::cache::announce(client, self.id).await;
         }
-        let start = LogStart { separates_notes: true, ..LogStart::default() };
+        let is_data = streams::are_apart() && !std::io::stdout().is_terminal();
+        let start = LogStart { separates_notes: true, is_data, ..LogStart::default() };
         let Followed { job, is_line_open } =
             follow::follow(client, self.id, &start, self.output, &mut || Ok(())).await?;
         if is_line_open && std::io::stdout().is_terminal() {

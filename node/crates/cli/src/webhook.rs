@@ -20,7 +20,7 @@ pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output:
         WebhookCommand::Add(args) => {
             let (project, user) = (args.project.unwrap_or_default(), args.user.unwrap_or_default());
             let webhook = Webhook { url: args.url, format: args.format, events: args.on, project, user };
-            client.json(Method::PUT, &path(&args.name), Some(&webhook)).await?
+            client.post(&path(&args.name), &webhook).await?
         }
         WebhookCommand::Test { name } => client.json(Method::POST, &(path(&name) + "/test"), None::<&()>).await?,
         WebhookCommand::Remove { name } => client.delete(&path(&name)).await?,

@@ -93,7 +93,7 @@ fn masked(error: ErrorNote, masks: Option<&Path>) -> io::Result<ErrorNote> {
         Some(text) => text?,
         None => return Ok(error),
     };
-    let masks = Masks::new([text.as_str()]);
+    let masks = Masks::parse(&text);
     let traceback = error.traceback.iter().map(|line| masks.applied_to(line)).collect();
     Ok(ErrorNote { message: masks.applied_to(&error.message), traceback, ..error })
 }

@@ -11,13 +11,14 @@ use daemon::NodeHandle;
 use tokio::task::JoinSet;
 
 use crate::auth::rights::as_node;
-use crate::{pools, schedules, webhooks, workspaces};
+use crate::{pipelines, pools, schedules, webhooks, workspaces};
 
 /// The controllers run until the result is dropped.
 #[must_use]
 pub fn start(node: &NodeHandle) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(as_node(evaluations::run(node.clone())));
+    tasks.spawn(as_node(pipelines::pending::complete(node.clone())));
     tasks.spawn(as_node(pools::controller::run(node.clone())));
     tasks.spawn(as_node(schedules::controller::run(node.clone())));
     tasks.spawn(as_node(webhooks::controller::run(node.clone())));

@@ -35,6 +35,12 @@ impl<T: Serialize + DeserializeOwned> UserCollection<T> {
         self.stored.get(node, name)?.ok_or_else(|| ErrorBody::not_found(message, "see the list").into())
     }
 
+    pub(crate) fn check_new(&self, node: &NodeHandle, name: &str) -> Result<(), ApiError> {
+        let (message, hint) =
+            (format!("{} {name} already exists", self.stored.name()), "choose another name, or remove it first");
+        self.stored.get(node, name)?.map_or(Ok(()), |_| Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into()))
+    }
+
     pub(crate) async fn put(&self, node: &NodeHandle, name: &str, value: &T) -> ApiResult<Done> {
         let (noun, text) = (self.stored.name(), serde_json::to_string(value).unwrap_or_default());
         if name.trim().is_empty() || name.len() > NAME_MAX || name.contains(char::is_control) {

@@ -17,7 +17,7 @@ use serving::gateway::Gateway;
 
 use crate::auth::guard::Caller;
 use crate::error::ApiError;
-use crate::routes::{Route, described_routes};
+use crate::route::Route;
 use crate::search::JobIndex;
 use crate::state::RouterState;
 
@@ -30,12 +30,7 @@ pub struct Features {
     pub mlflow: fn(NodeHandle, JobIndex) -> Arc<dyn MlflowFeature>,
 }
 
-impl Features {
-    /// All routes of the node.
-    pub(crate) fn routes(&self) -> Vec<Route> {
-        described_routes().into_iter().chain(self.services.routes()).collect()
-    }
-}
+crate::state::handler_argument!(Features);
 
 /// The crate `services`.
 pub trait ServicesFeature: Sync {

@@ -114,13 +114,17 @@ fn status(states: &[StepStatus], is_new: bool) -> PipelineStatus {
 pub(crate) fn steps(node: &NodeHandle, stored: &StoredPipeline, names: &Names) -> Result<Vec<StepInfo>, NodeError> {
     let mut infos: Vec<StepInfo> = Vec::new();
     for step in &stored.round.steps {
-        let groups = groups_of(node, step)?;
+        let mut groups = groups_of(node, step)?;
+        let has_unused_rounds = drop_unused_rounds(node, &stored.round, step, &mut groups)?;
         let (job, blocker) = match groups.last() {
             Some(&job) => read_job(node, job, names)?,
             None => (None, None),
         };
         let blocker = stored.round.steps.iter().find(|other| other.job.is_some() && other.job == blocker);
-        let (state, reason) = state(step, job.as_ref(), blocker, &infos);
+        let (state, mut reason) = state(step, job.as_ref(), blocker, &infos);
+        if has_unused_rounds && reason.is_empty() {
+            "its sweep has more trials now; to use them, retry the pipeline from the next step".clone_into(&mut reason);
+        }
         let mut earlier_jobs: Vec<GroupId> = stored.earlier.iter().filter_map(|it| it.job_of(&step.name)).collect();
         earlier_jobs.dedup();
         let input = |StepInput { step, path, pattern }| StepInputInfo { step, path, pattern };
@@ -141,6 +145,28 @@ pub(crate) fn steps(node: &NodeHandle, stored: &StoredPipeline, names: &Names) -
         });
     }
     Ok(infos)
+}
+
+/// Takes out the rounds that a sweep got after a later step had started with its best trial. Returns whether there are any.
+fn drop_unused_rounds(
+    node: &NodeHandle,
+    round: &Round,
+    step: &Step,
+    groups: &mut Vec<GroupId>,
+) -> Result<bool, NodeError> {
+    let (count, mut used_unix_ms) = (groups.len(), u64::MAX);
+    for job in round.steps.iter().filter(|later| count > 1 && later.needs.contains(&step.name)).filter_map(|it| it.job)
+    {
+        let first = node.jobs().jobs_of(job, None, 1)?.pop();
+        let starts = first.iter().flat_map(|(_, job)| job.attempts.values().filter_map(|it| it.began_unix_ms()));
+        used_unix_ms = starts.filter(|&start| start > 0).fold(used_unix_ms, u64::min);
+    }
+    while let [_, .., last] = groups[..]
+        && node.group(last)?.and_then(|it| it.submitted).is_some_and(|it| it.hlc.unix_ms > used_unix_ms)
+    {
+        groups.pop();
+    }
+    Ok(groups.len() < count)
 }
 
 /// The row of a job, and the job because of which it could not start.

@@ -1,5 +1,5 @@
-//! Makes sure that a request does nothing twice when a job sends it again, because the response was lost in a restart
-//! of the daemon. Nothing is remembered about requests: what a request creates carries the request's id, so both are
+//! Makes sure that a request does nothing twice when a job or the web UI sends it again, because the response was
+//! lost. Nothing is remembered about requests: what a request creates carries the request's id, so both are
 //! stored or lost together. A request that cannot be recognized in this way is refused when it is repeated.
 
 use api::Done;
@@ -112,7 +112,7 @@ fn is_repeatable(action: &str, target: &str) -> bool {
 }
 
 pub(crate) fn unknown_outcome() -> ApiError {
-    let message = "the daemon was restarted during this request, which may have taken effect";
+    let message = "the answer to this request was lost, and it may have taken effect";
     ErrorBody::new(ErrorCode::Conflict, message, "check that before you repeat it").into()
 }
 

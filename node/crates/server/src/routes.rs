@@ -1,18 +1,11 @@
 //! The table of all routes. The router and the OpenAPI document are both made from it, so they cannot differ.
 
-use std::sync::Arc;
-
-use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
-use axum::handler::Handler;
+use axum::extract::DefaultBodyLimit;
 use axum::http::Method;
-use axum::response::Response;
-use axum::routing::{MethodFilter, MethodRouter, get, on};
-use futures::future::BoxFuture;
+use axum::routing::get;
+use axum::{Json, Router};
 use proto::model::codec::MANIFEST_MAX;
-use utoipa::ToSchema;
 
-use self::Right::{Admin, AnyUser, JobUser, Owner, ProjectAdmin, Reader, Visitor};
 use super::error::ApiError;
 use super::handlers::{
     atlas, blobs, cache, cluster, events, jobs, journals, nodes, overview, projects, prometheus, secrets, settings,
@@ -22,11 +15,13 @@ use super::people::{self, audit, tokens, users};
 use super::state::RouterState;
 use super::sweeps::{self, control};
 use super::versions::{change, describe, files};
-use super::{API_PREFIX, ATLAS_PREFIX, search, webhooks};
+use super::{search, webhooks};
+use crate::features::Features;
 use crate::handlers::jobs::{
     curves, directory, explain, log_search, logs, members, points, record, runs, submit, track,
 };
-use crate::http::openapi::{Describe, Described};
+use crate::route::Right::{Admin, AnyUser, JobUser, Owner, ProjectAdmin, Reader, Visitor};
+use crate::route::{Described, JSON_MAX, ResponseKind, Route};
 use api::atlas::{
     AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
     AtlasProject, AtlasQuery, AtlasTagRequest,
@@ -80,161 +75,16 @@ use api::{
     ShutdownRequest,
 };
 
-/// Maximum size of a JSON request. The largest valid job specification fits, even if every character is escaped.
-const JSON_MAX: usize = 2 << 20;
-
-/// The callers that may use a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
-    /// Everybody with access to the node, also people who may only read.
-    Reader,
-    /// Like `AnyUser`, but the level `read` is enough.
-    Visitor,
-    /// All users with access to the node, and all jobs.
-    AnyUser,
-    /// The user who submitted the job `{id}` in the path, the jobs of that user, and admins.
-    JobUser,
-    /// The admins of the project in the path. For an open project, also the owner of the node.
-    ProjectAdmin,
-    /// The admins of the cluster.
-    Admin,
-    /// Only the owner of the node.
-    Owner,
+/// All routes of the node.
+pub(crate) fn all_routes(features: &Features) -> Vec<Route> {
+    described_routes().into_iter().chain(features.services.routes()).collect()
 }
 
-/// A route: its right, its description for the OpenAPI document, and its handler.
-pub struct Route {
-    pub method: Method,
-    /// [`API_PREFIX`] or [`ATLAS_PREFIX`].
-    pub prefix: &'static str,
-    /// Path after the prefix, with parameters in braces, such as `/jobs/{id}`.
-    pub path: &'static str,
-    /// One line for the OpenAPI document.
-    pub summary: &'static str,
-    /// Query parameters.
-    pub query: Option<Describe>,
-    /// Request body.
-    pub body: Body,
-    /// Response body.
-    pub response: ResponseKind,
-    pub right: Right,
-    pub is_internal: bool,
-    body_max: usize,
-    handler: MethodRouter<RouterState>,
+async fn openapi(features: Features) -> Json<serde_json::Value> {
+    Json(crate::openapi::document(all_routes(&features)))
 }
 
-/// A handler of any type. Axum wraps each handler in several generic services, which are then compiled only once.
-#[derive(Clone)]
-struct BoxedHandler(Arc<dyn Fn(Request, RouterState) -> BoxFuture<'static, Response> + Send + Sync>);
-
-impl BoxedHandler {
-    fn new<T>(handler: impl Handler<T, RouterState>) -> Self {
-        Self(Arc::new(move |request, shared| Box::pin(handler.clone().call(request, shared))))
-    }
-}
-
-impl Handler<(), RouterState> for BoxedHandler {
-    type Future = BoxFuture<'static, Response>;
-
-    fn call(self, request: Request, shared: RouterState) -> Self::Future {
-        self.0(request, shared)
-    }
-}
-
-/// Request body of a route.
-pub enum Body {
-    None,
-    Json(Describe),
-    /// JSON that may be missing or `null`.
-    OptionalJson(Describe),
-    /// Raw bytes.
-    Bytes,
-}
-
-/// Response body of a route.
-pub enum ResponseKind {
-    Json(Describe),
-    /// The OpenAPI document.
-    Page,
-    /// Raw bytes.
-    Bytes,
-    Text,
-    /// Server-sent events.
-    Events(Describe),
-    /// A log: raw bytes, or server-sent events if the client asks for them.
-    Log(Describe),
-}
-
-impl Route {
-    pub fn new<H, T>(method: Method, path: &'static str, right: Right, summary: &'static str, handler: H) -> Self
-    where
-        H: Handler<T, RouterState>,
-        T: 'static,
-    {
-        let filter = MethodFilter::try_from(method.clone()).expect("the table contains only standard methods");
-        let handler = on(filter, BoxedHandler::new(handler));
-        let (query, body, response) = (None, Body::None, ResponseKind::Bytes);
-        let prefix = API_PREFIX;
-        Self { method, prefix, path, summary, query, body, response, right, is_internal: false, body_max: 0, handler }
-    }
-
-    pub fn asks<Q: ToSchema>(mut self) -> Self {
-        self.query = Some(Described::of::<Q>);
-        self
-    }
-
-    pub fn takes<B: ToSchema>(mut self) -> Self {
-        self.body = Body::Json(Described::of::<B>);
-        self.body_max = JSON_MAX;
-        self
-    }
-
-    pub(crate) fn at_most(self, body_max: usize) -> Self {
-        Self { body_max, ..self }
-    }
-
-    pub fn may_take<B: ToSchema>(mut self) -> Self {
-        self.body = Body::OptionalJson(Described::of::<B>);
-        self.body_max = JSON_MAX;
-        self
-    }
-
-    pub(crate) fn takes_bytes(mut self, max: usize) -> Self {
-        self.body = Body::Bytes;
-        self.body_max = max;
-        self
-    }
-
-    pub fn gives<A: ToSchema>(mut self) -> Self {
-        self.response = ResponseKind::Json(Described::of::<A>);
-        self
-    }
-
-    /// Marks a route that only our own programs use. The manual leaves it out, so it may change in any release.
-    #[must_use]
-    pub fn internal(self) -> Self {
-        Self { is_internal: true, ..self }
-    }
-
-    fn gives_text(self) -> Self {
-        Self { response: ResponseKind::Text, ..self }
-    }
-
-    fn of_atlas(self) -> Self {
-        Self { prefix: ATLAS_PREFIX, ..self }
-    }
-
-    /// The operation's id in the OpenAPI document, such as `get_jobs_id_log`.
-    #[must_use]
-    pub fn operation_id(&self) -> String {
-        let whole = if self.prefix == API_PREFIX { self.path.to_owned() } else { format!("atlas{}", self.path) };
-        let path: String = whole.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
-        let parts = path.split('_').filter(|part| !part.is_empty());
-        std::iter::once(self.method.as_str().to_lowercase().as_str()).chain(parts).collect::<Vec<_>>().join("_")
-    }
-}
-
-/// The routes of this crate. [`crate::Features::routes`] adds those of the crates above it.
+/// The routes of this crate.
 pub(crate) fn described_routes() -> Vec<Route> {
     own_routes()
         .into_iter()
@@ -263,7 +113,7 @@ fn project_routes() -> Vec<Route> {
         Route::new(M::GET, "/projects", Reader, "List all projects", projects::list).gives::<Projects>(),
         Route::new(M::GET, "/projects/{name}", Reader, "Get a project", projects::show).gives::<ProjectInfo>(),
         Route::new(M::PUT, "/projects/{name}", ProjectAdmin, "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
-        Route::new(M::DELETE, "/projects/{name}", ProjectAdmin, "Stop and delete a project with all that it has", super::handlers::project_deletion::delete).gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}", ProjectAdmin, "Stop and delete a project with all that it has", super::handlers::project_deletion::delete).gives::<Done>().previews(),
         Route::new(M::DELETE, "/projects/{name}/notes/{note}", AnyUser, "Remove a note from a project", projects::remove_note).gives::<Done>(),
         Route::new(M::GET, "/projects/{name}/notes", Reader, "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
         Route::new(M::POST, "/projects/{name}/notes", AnyUser, "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
@@ -294,7 +144,7 @@ fn own_routes() -> Vec<Route> {
     points.response = ResponseKind::Events(Described::of::<MetricSeries>);
     let mut backup = Route::new(M::POST, "/backups", Owner, "Back up the cluster and stream the progress", super::handlers::backups::save).takes::<api::backup::BackupRequest>();
     backup.response = ResponseKind::Events(Described::of::<api::backup::BackupEvent>);
-    let mut page = Route::new(M::GET, "/openapi.json", Reader, "Get this document", cluster::openapi);
+    let mut page = Route::new(M::GET, "/openapi.json", Reader, "Get this document", openapi);
     page.response = ResponseKind::Page;
     vec![
         page,
@@ -314,7 +164,7 @@ fn own_routes() -> Vec<Route> {
         events,
         Route::new(M::GET, "/nodes", Reader, "List all nodes", nodes::list).gives::<Nodes>(),
         Route::new(M::GET, "/nodes/{node}", Reader, "Get a node by name, id or id prefix", nodes::show).gives::<NodeStatus>(),
-        Route::new(M::DELETE, "/nodes/{node}", Owner, "Remove a node from the cluster permanently", nodes::remove).asks::<RemoveNodeQuery>().gives::<Done>(),
+        Route::new(M::DELETE, "/nodes/{node}", Owner, "Remove a node from the cluster permanently", super::handlers::node_removal::remove).asks::<RemoveNodeQuery>().gives::<Done>().previews(),
         Route::new(M::PUT, "/nodes/{node}/drained", Owner, "Drain a node, or let it accept jobs again", nodes::drain).takes::<DrainRequest>().gives::<Done>(),
         Route::new(M::PATCH, "/nodes/{node}/labels", Owner, "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
         Route::new(M::POST, "/bundles", AnyUser, "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(MANIFEST_MAX + 64).gives::<BundleResponse>().internal(),
@@ -326,14 +176,14 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs", Reader, "List jobs, the newest first", jobs::list).asks::<JobQuery>().gives::<JobPage>(),
         Route::new(M::POST, "/jobs", AnyUser, "Submit a job or an array", submit::submit).takes::<SubmitRequest>().gives::<SubmitResponse>(),
         Route::new(M::GET, "/jobs/{id}", Reader, "Get a job by id, unique prefix or name. The caller's newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
-        Route::new(M::DELETE, "/jobs/{id}", JobUser, "Delete a job that has ended", jobs::change::delete).gives::<Done>(),
+        Route::new(M::DELETE, "/jobs/{id}", JobUser, "Delete a job that has ended", jobs::change::delete).gives::<Done>().previews(),
         Route::new(M::GET, "/jobs/{id}/members", Reader, "List the jobs of an array", members::list).asks::<MemberQuery>().gives::<JobPage>(),
         Route::new(M::GET, "/jobs/{id}/explanation", Reader, "Explain why a job waits", explain::show).gives::<JobExplanation>(),
         Route::new(M::GET, "/jobs/{id}/wait", Reader, "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
         Route::new(M::POST, "/jobs/{id}/stop", JobUser, "Stop a job", jobs::change::stop_or_interrupt).asks::<api::job::StopQuery>().gives::<Done>(),
-        Route::new(M::POST, "/jobs/{id}/rerun", AnyUser, "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/jobs/{id}/rerun", AnyUser, "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>().previews(),
         Route::new(M::POST, "/jobs/{id}/parts", JobUser, "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>().internal(),
-        Route::new(M::PATCH, "/jobs/{id}/marks", JobUser, "Change the note, the tags and other marks of a job", jobs::change::mark).takes::<MarkRequest>().gives::<Done>(),
+        Route::new(M::PATCH, "/jobs/{id}/marks", JobUser, "Change the note, the tags and other marks of a job", jobs::change::mark).takes::<MarkRequest>().gives::<Done>().previews(),
         Route::new(M::GET, "/jobs/{id}/outputs", Reader, "List the files that a job created or changed", blobs::outputs).asks::<OutputsQuery>().gives::<Outputs>(),
         fetch,
         Route::new(M::GET, "/jobs/{id}/bundle", Reader, "List the files that were submitted with a job", blobs::bundle_files).gives::<Outputs>(),
@@ -379,10 +229,12 @@ fn page_routes() -> Vec<Route> {
         Route::new(M::POST, "/jobs/{id}/tool", JobUser, "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>().internal(),
         Route::new(M::POST, "/tensorboards", AnyUser, "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>().internal(),
         Route::new(M::GET, "/views", Reader, "List the saved views", views::list).gives::<SavedViews>().internal(),
-        Route::new(M::PUT, "/views/{name}", AnyUser, "Save a view", views::put).takes::<SavedView>().gives::<Done>().internal(),
+        Route::new(M::POST, "/views/{name}", AnyUser, "Save a view under a new name", views::put).takes::<SavedView>().gives::<Done>().internal(),
         Route::new(M::DELETE, "/views/{name}", AnyUser, "Remove a saved view", views::remove).gives::<Done>().internal(),
         Route::new(M::GET, "/webhooks", Owner, "List the webhooks", webhooks::list).gives::<Webhooks>(),
         Route::new(M::PUT, "/webhooks/{name}", Owner, "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
+        Route::new(M::POST, "/webhooks/{name}", Owner, "Add a webhook with a new name", webhooks::add).takes::<Webhook>().gives::<Done>(),
+        Route::new(M::PATCH, "/webhooks/{name}", Owner, "Change some fields of a webhook", webhooks::change).takes::<api::FieldChanges>().gives::<Done>().internal(),
         Route::new(M::DELETE, "/webhooks/{name}", Owner, "Remove a webhook", webhooks::remove).gives::<Done>(),
         Route::new(M::POST, "/webhooks/{name}/test", Owner, "Send a test message to a webhook", webhooks::test).gives::<Done>(),
         Route::new(M::POST, "/page/links", Visitor, "Create a link to the web UI, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
@@ -402,7 +254,7 @@ fn people_routes() -> Vec<Route> {
         Route::new(M::POST, "/users", Admin, "Add a user", users::add).takes::<AddUserRequest>().gives::<Done>(),
         Route::new(M::GET, "/users/{name}", Reader, "Get a user", users::show).gives::<UserInfo>(),
         Route::new(M::PATCH, "/users/{name}", Admin, "Change the settings of a user", users::change).takes::<UserChange>().gives::<Done>(),
-        Route::new(M::DELETE, "/users/{name}", Admin, "Remove a user with all tokens, secrets and memberships", users::remove).gives::<Done>(),
+        Route::new(M::DELETE, "/users/{name}", Admin, "Remove a user with all tokens, secrets and memberships", users::remove).gives::<Done>().previews(),
         Route::new(M::POST, "/recovery", Owner, "Make the owner of this node an admin", users::recover).gives::<Done>(),
         Route::new(M::GET, "/projects/{name}/members", Reader, "Get the members and the quota of a project", people::members::list).gives::<ProjectMembers>(),
         Route::new(M::DELETE, "/projects/{name}/members", ProjectAdmin, "Remove all members, and open the project to all users", people::members::open).gives::<Done>(),
@@ -410,8 +262,8 @@ fn people_routes() -> Vec<Route> {
         Route::new(M::DELETE, "/projects/{name}/members/{user}", ProjectAdmin, "Remove a member", people::members::remove).gives::<Done>(),
         Route::new(M::PUT, "/projects/{name}/quota", Admin, "Replace the quota of a project", people::members::set_quota).takes::<QuotaInfo>().gives::<Done>(),
         Route::new(M::GET, "/tokens", Visitor, "List the tokens that the caller manages", tokens::list).gives::<TokenList>(),
-        Route::new(M::POST, "/tokens", AnyUser, "Create a token", tokens::create).takes::<TokenRequest>().gives::<NewToken>(),
-        Route::new(M::DELETE, "/tokens/{id}", AnyUser, "Revoke a token", tokens::revoke).gives::<Done>(),
+        Route::new(M::POST, "/tokens", AnyUser, "Create a token", tokens::create).takes::<TokenRequest>().gives::<NewToken>().previews(),
+        Route::new(M::DELETE, "/tokens/{id}", AnyUser, "Revoke a token", tokens::revoke).gives::<Done>().previews(),
         Route::new(M::GET, "/audit", Visitor, "List changes and refusals, the newest first", audit::list).asks::<AuditQuery>().gives::<AuditPage>(),
     ]
 }
@@ -490,7 +342,7 @@ fn version_routes() -> Vec<Route> {
             Route::new(M::GET, $kind, Reader, "List the names, in sorted order", describe::list).asks::<AssetQuery>().gives::<Assets>(),
             Route::new(M::GET, concat!($kind, "/{reference}"), Reader, "Get a version with its lineage, and the other versions", describe::show).gives::<AssetDetails>(),
             Route::new(M::PATCH, concat!($kind, "/{reference}"), AnyUser, "Change the description, tags, aliases and metadata, or move the name to another project", change::change).takes::<ChangeAssetRequest>().gives::<AssetInfo>(),
-            Route::new(M::DELETE, concat!($kind, "/{reference}"), AnyUser, "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>(),
+            Route::new(M::DELETE, concat!($kind, "/{reference}"), AnyUser, "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>().previews(),
             Route::new(M::POST, concat!($kind, "/{reference}/versions"), AnyUser, "Add a version to a name", change::add).takes::<AddVersionRequest>().gives::<AddVersionResponse>(),
             Route::new(M::POST, concat!($kind, "/{reference}/imports"), Owner, "Store files of this machine for a new version", files::import).takes::<ImportRequest>().gives::<ImportResponse>(),
             Route::new(M::POST, concat!($kind, "/{reference}/copies"), Visitor, "Wait until this node and another one have the files", files::copy).gives::<CopyResponse>().internal(),
@@ -553,8 +405,8 @@ fn schedule_routes() -> Vec<Route> {
         Route::new(M::GET, "/schedules", Reader, "List schedules", describe::list).asks::<types::ScheduleQuery>().gives::<types::Schedules>(),
         Route::new(M::POST, "/schedules", AnyUser, "Add a schedule", control::add).takes::<types::AddScheduleRequest>().gives::<Details>(),
         Route::new(M::GET, "/schedules/{name}", Reader, "Get a schedule with its history", describe::show).gives::<Details>(),
-        Route::new(M::PATCH, "/schedules/{name}", AnyUser, "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>(),
-        Route::new(M::DELETE, "/schedules/{name}", AnyUser, "Remove a schedule", control::remove).gives::<Done>(),
+        Route::new(M::PATCH, "/schedules/{name}", AnyUser, "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>().previews(),
+        Route::new(M::DELETE, "/schedules/{name}", AnyUser, "Remove a schedule", control::remove).gives::<Done>().previews(),
         Route::new(M::POST, "/schedules/{name}/run", AnyUser, "Start a run of a schedule now", control::run).may_take::<types::RunScheduleRequest>().gives::<types::TickInfo>(),
         Route::new(M::GET, "/schedule-preview", Reader, "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>().internal(),
     ]
@@ -564,7 +416,7 @@ fn schedule_routes() -> Vec<Route> {
 pub(crate) fn router(shared: RouterState) -> Router {
     let mut routes = Router::new().route("/", get(assets::index)).route("/ui/{version}/{*name}", get(assets::file));
     routes = routes.route("/metrics", get(prometheus::metrics));
-    for route in shared.api.features.routes() {
+    for route in all_routes(shared.part()) {
         let limit = match route.body_max {
             // The handler of blobs limits the size itself while it writes them.
             usize::MAX => DefaultBodyLimit::disable(),

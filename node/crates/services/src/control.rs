@@ -15,17 +15,19 @@ use axum::Json;
 use daemon::{NodeHandle, unix_ms};
 use proto::history::event::Event;
 use proto::version::AssetKind;
+use proto::version::series::bare_name;
 use proto::version::{from_text, pin_changes};
-use proto::{GroupId, JobId};
+use proto::{ContentId, GroupId, JobId};
 use rules::service::{
     REVISIONS, REVISIONS_MAX, Revision, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES,
     main_revision, revision_document,
 };
 use serving::StoredService;
 
+use crate::follow::followed;
 use crate::request::{apply_settings, check_name, check_range, inherit, shares};
-use crate::revision::RevisionDraft;
-use crate::{describe, find, origin};
+use crate::revision::{RevisionDraft, resolve_models};
+use crate::{describe, effects, find, origin};
 use server::auth::acting_user;
 use server::auth::guard::Caller;
 use server::auth::rights;
@@ -34,7 +36,7 @@ use server::documents::check_room;
 use server::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use server::state::RouterState;
 use server::versions::labels::LabelForm;
-use server::{submission, turns};
+use server::{preview, submission, turns};
 
 /// Maximum time to wait until the gateway of this node knows a change.
 const ROUTED_MAX: Duration = Duration::from_secs(2);
@@ -105,9 +107,13 @@ pub(crate) async fn change(
     let node = &shared.api.node;
     let editing = turns::take(node, SERVICES.name()).await?;
     let mut stored = own(node, &caller, &name).await?;
-    let (was_stopped, was_following) = (stored.service.stopped, stored.service.follow);
+    let before = stored.clone();
     let token = apply_settings(&mut stored.service, &request)?;
-    if stored.service.follow && !was_following {
+    if request.follow == Some(true) && followed(&stored).is_empty() {
+        let hint = format!("first serve one: fnode service update {name} --model NAME@ALIAS");
+        return Err(conflict(format!("service {name} has no alias that it could follow"), &hint));
+    }
+    if stored.service.follow && !before.service.follow {
         stored.revisions.keys().next_back().map_or(Ok(()), |&newest| origin::require_rights(node, &stored, newest))?;
     }
     if let Some(traffic) = &request.traffic {
@@ -118,9 +124,10 @@ pub(crate) async fn change(
         (service.traffic, service.shadow) = (service.target(state), service.current_shadow(state));
         service.generation = unix_ms().max(service.generation + 1);
     }
-    if was_stopped && !stored.service.stopped {
+    if before.service.stopped && !stored.service.stopped {
         origin::check(node, &stored, stored.service.traffic.keys().copied().chain(stored.service.shadow))?;
     }
+    effects::note(&before, &stored)?;
     save(node, &stored, None).await?;
     drop(editing);
     respond(&shared, stored, token).await
@@ -148,10 +155,10 @@ pub(crate) async fn add_revision(
     node: &NodeHandle,
     caller: Option<&Caller>,
     before: &StoredService,
-    request: UpdateServiceRequest,
+    mut request: UpdateServiceRequest,
 ) -> Result<StoredService, ApiError> {
     let based_on = request.revision.based_on;
-    let base = base_revision(before, based_on)?;
+    let base = if caller.is_some() { base_revision(before, based_on)? } else { before.revisions.values().next_back() };
     let mut old: RevisionRequest = base.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
     LabelForm::Loaded.apply_to_revision(node, &before.service.project, &mut old)?;
     // Later revisions build on this one, so whoever cannot act for the user of the service takes it over.
@@ -160,11 +167,17 @@ pub(crate) async fn add_revision(
         None => before.service.user.clone(),
     };
     let mut kept = base.map(|base| proto::version::inputs(&base.spec)).unwrap_or_default();
-    kept.retain(|input| !names_again(&request, input.kind));
+    let others = match request.keep_other_models {
+        true => other_models(node, before, base.zip(Some(&old)), &request.revision.models).await?,
+        false => Vec::new(),
+    };
+    kept.retain(|input| !names_again(&request, input.kind) || others.iter().any(|(_, it)| *it == input.manifest));
+    request.revision.models.extend(others.into_iter().map(|(reference, _)| reference));
     let revision = inherit(old, request.revision, &request.options)?;
     let draft = RevisionDraft::new(node, caller, (&user, &before.service.project), revision, base, &kept).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
-    let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
+    let counter = format!("revision {}", before.service.id);
+    let number = if preview::is_asked() { unused } else { node.next_number(&counter, unused).await? };
     let number = u32::try_from(number).unwrap_or(u32::MAX);
 
     let _editing = turns::take(node, SERVICES.name()).await?;
@@ -173,6 +186,7 @@ pub(crate) async fn add_revision(
         return Err(conflict(format!("service {} was removed meanwhile", before.name), "try again"));
     }
     base_revision(&stored, based_on)?;
+    let unchanged = stored.clone();
     stored.service.user = user;
     stored.revisions.insert(number, draft.finish(&stored.name, &stored.service, number)?);
     rights::check_submission(node, &stored.revisions[&number].spec).await?;
@@ -184,8 +198,24 @@ pub(crate) async fn add_revision(
     let rest = main_revision(&target).filter(|_| percent < 100).map(|main| (main, 100 - percent));
     let traffic = if request.shadow { target } else { rest.into_iter().chain([(number, percent)]).collect() };
     set_traffic(node, &mut stored, traffic, request.shadow.then_some(number))?;
+    if caller.is_some() {
+        effects::note(&unchanged, &stored)?;
+    }
     save(node, &stored, Some(number)).await?;
     Ok(stored)
+}
+
+/// The references and the contents of the models of `base` whose names are not among the `new` ones.
+async fn other_models(
+    node: &NodeHandle,
+    stored: &StoredService,
+    base: Option<(&Revision, &RevisionRequest)>,
+    new: &[String],
+) -> Result<Vec<(String, ContentId)>, ApiError> {
+    let new = resolve_models(node, new, (&stored.service.user, &stored.service.project), &[]).await?;
+    let old = base.into_iter().flat_map(|(revision, request)| revision.models.iter().zip(&request.models));
+    let others = old.filter(|(model, _)| new.iter().all(|it| bare_name(&it.input.name) != model.name));
+    Ok(others.map(|(model, reference)| (reference.clone(), model.manifest)).collect())
 }
 
 /// Whether an update replaces the models or the datasets of its service.
@@ -224,7 +254,15 @@ pub(crate) async fn rollback(
     let Some(revision) = request.revision.or(stored.service.previous) else {
         return Err(conflict(format!("service {name} has no earlier revision that worked"), "name a revision"));
     };
+    let (before, serving) = (stored.clone(), stored.service.target(&stored.state));
+    if request.revision.is_none() && serving.keys().all(|&number| number < revision) {
+        return Err(conflict(
+            format!("service {name} was rolled back from revision {revision} already"),
+            "name a revision",
+        ));
+    }
     move_traffic(node, &mut stored, Shares::from([(revision, 100)]))?;
+    effects::note(&before, &stored)?;
     save(node, &stored, None).await?;
     drop(editing);
     respond(&shared, stored, String::new()).await
@@ -234,6 +272,9 @@ pub(crate) async fn remove(shared: RouterState, caller: Caller, Path(name): Path
     let node = &shared.api.node;
     let editing = turns::take(node, SERVICES.name()).await?;
     let stored = own(node, &caller, &name).await?;
+    preview::effect(effects::stopping(&stored));
+    preview::effect(format!("it loses its {} for good", preview::counted(stored.revisions.len(), "revision")));
+    preview::end()?;
     let mut events = vec![SERVICES.delete(&name), STATES.delete(&name), WAKES.delete(&name)];
     events.extend(REVISIONS.of(&name).clear(node)?);
     events.extend(pin_changes(node, &format!("service/{name}/"), &name, [])?);

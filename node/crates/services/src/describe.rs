@@ -146,7 +146,7 @@ pub(crate) async fn details(shared: &RouterState, stored: &StoredService) -> Res
         service: info(shared, stored, &names).await?,
         target_requests: service.target_requests,
         idle_s: service.idle_s,
-        follow: service.follow,
+        follow: !crate::follow::followed(stored).is_empty(),
         auto_rollback: service.auto_rollback,
         revisions,
         replicas,
@@ -189,6 +189,8 @@ fn revision_info(
     let is_served = state.ready(number) > 0 || stored.is_asleep();
     let mut request: Option<RevisionRequest> = proto::version::from_text(&revision.request);
     request.iter_mut().try_for_each(|request| LabelForm::Shown.apply_to_revision(node, &service.project, request))?;
+    let references =
+        request.iter().flat_map(|it| &it.models).map(|it| server::auth::rights::foreign::shorten_hashes(it)).collect();
     Ok(RevisionInfo {
         number,
         source: revision.source.clone(),
@@ -200,6 +202,7 @@ fn revision_info(
         job: revision.job.map(|job| job.to_string()).unwrap_or_default(),
         image: proto::image::of(&revision.spec).map(|image| image.reference()),
         models: revision.models.iter().map(|model| format!("{}@{}", model.name, model.label)).collect(),
+        references,
         user: revision.user.clone(),
         created_unix_ms: revision.created_unix_ms,
         percent: service.target(state).get(&number).copied().unwrap_or(0),

@@ -11,7 +11,7 @@ use server::auth::guard::Caller;
 use server::auth::rights::as_node;
 use server::error::Path;
 use server::features::{self, FeatureFuture};
-use server::routes::Route;
+use server::route::Route;
 use server::state::RouterState;
 use serving::directory::Directory;
 use serving::gateway::Gateway;

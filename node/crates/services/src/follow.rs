@@ -1,13 +1,15 @@
 //! Updates the services that follow their models, when an alias moves or a model gets a new version. Only the
 //! controller of a service does this.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::service::UpdateServiceRequest;
+use api::version::is_mlflow_reference;
 use daemon::NodeHandle;
 use proto::GroupSpec;
-use proto::version::AssetKind;
-use rules::service::{Nodes, SERVICES};
+use proto::version::{AssetKind, Reference, Selector};
+use rules::service::{Nodes, SERVICES, ServedModel};
 use serving::StoredService;
 
 use server::auth::rights;
@@ -17,6 +19,22 @@ use server::versions::labels::LabelForm;
 
 /// Interval for looking again while a service follows. It repeats failed updates, and finds MLflow's aliases.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// The references that update the service when they move.
+pub(crate) fn followed(stored: &StoredService) -> BTreeSet<String> {
+    let moving = |model: &ServedModel| match Reference::parse(AssetKind::Model, &model.reference).map(|it| it.selector)
+    {
+        _ if is_mlflow_reference(&model.reference) => {
+            let last = model.reference.rsplit('/').next().unwrap_or_default();
+            (model.reference.starts_with("models:") && last.parse::<u64>().is_err()).then(|| model.reference.clone())
+        }
+        Ok(Selector::Alias(alias)) => Some(format!("{}@{alias}", model.name)),
+        Ok(Selector::Latest) => Some(format!("{}@latest", model.name)),
+        Ok(Selector::Label(_) | Selector::Hash(_)) | Err(_) => None,
+    };
+    let newest = stored.revisions.values().next_back().filter(|_| stored.service.follow);
+    newest.into_iter().flat_map(|revision| &revision.models).filter_map(moving).collect()
+}
 
 /// Runs until the node shuts down.
 pub(crate) async fn run(node: NodeHandle) {

@@ -93,7 +93,7 @@ pub(crate) async fn show(
     let ended = state.ended.iter().map(|ended| (JobId::only(ended.job), Some(ended.revision)));
     let live = state.replicas.iter().map(|replica| (JobId::only(replica.job), Some(replica.revision)));
     let monitors =
-        server::search::matching(&shared.index, String::new(), format!("tag:monitors = \"{name}\""), false).await?;
+        server::search::matching(shared.part(), String::new(), format!("tag:monitors = \"{name}\""), false).await?;
     let jobs = ended.chain(live).chain(monitors.into_iter().rev().take(MONITORS_MAX).map(|job| (job, None)));
     let reads: Vec<_> = jobs.map(|(job, revision)| read_job(node, job, revision, intervals)).collect();
     let jobs: Vec<JobHistory> = futures::stream::iter(reads).buffered(JOBS_AT_ONCE).collect().await;

@@ -1,4 +1,4 @@
-//! The routes and controllers of services. Start with `routes.rs`. `control.rs` changes services, `revision.rs` decides
+//! The routes and controllers of services. Start with `routes.rs`. `control.rs` changes services, `effects.rs` previews that, `revision.rs` decides
 //! what their replicas run, `describe.rs` and `history.rs` show them, and `follow.rs` updates them when an alias moves.
 //! `controller/` starts and stops replicas. `origin.rs` stops the services that come from a removed node.
 //!
@@ -7,6 +7,7 @@
 mod control;
 mod controller;
 mod describe;
+mod effects;
 mod entrypoints;
 mod feature;
 mod follow;

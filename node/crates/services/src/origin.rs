@@ -33,8 +33,8 @@ pub(crate) fn record(
     Ok(())
 }
 
-/// Stops the services that run a revision from the node `removed`, and returns their names. Other services can no
-/// longer reach such a revision by themselves, through a rejection or by following an alias.
+/// Stops the services that run a revision from the node `removed`, and returns their names. A preview only
+/// names them. Other services can no longer reach such a revision by themselves, through a rejection or by following an alias.
 pub(crate) async fn stop_services_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
     let mut stopped = Vec::new();
     let _editing = server::turns::here(SERVICES.name()).await;
@@ -51,7 +51,7 @@ pub(crate) async fn stop_services_from(node: &NodeHandle, removed: NodeId) -> Re
         }
         service.previous = service.previous.filter(|number| !is_foreign(number));
         service.follow &= !revisions.keys().next_back().is_some_and(is_foreign);
-        if before != (service.stopped, service.previous, service.follow) {
+        if before != (service.stopped, service.previous, service.follow) && !server::preview::is_asked() {
             save(node, &stored, None).await?;
         }
     }

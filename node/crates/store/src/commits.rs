@@ -121,6 +121,12 @@ impl CommitQueue {
         Some((at, entries))
     }
 
+    /// Whether the store has a batch.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.in_flight > 0
+    }
+
     /// Whether a batch failed and the store has finished all others. Then the caller should call [`Self::retry`] after
     /// a pause.
     #[must_use]

@@ -25,7 +25,9 @@ export const savePoints = (metric, lines, view) => saveCsv(fileName(metric, 'csv
  */
 export async function loadLogged(metric, jobs, { byTime, xKey, settled, weight }) {
   let room = POINTS_MAX;
-  async function whole({ id, started, submitted }, key) {
+  async function whole({ id: experiment, started, submitted, ...job }, name) {
+    const ask = () => send('POST', '/curves', { jobs: [experiment], keys: [name], points: 2 });
+    const [id, key] = (job.experiment?.is_pipeline && (await ask()).curves[0]?.source) || [experiment, name];
     const curve = { steps: [], seconds: [], values: [] };
     for (let total = Infinity; curve.steps.length < total;) {
       const page = await get(path`/jobs/${id}/series/${key}?every=1&points=${PAGE}&after=${curve.steps.length}`);

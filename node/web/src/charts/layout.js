@@ -69,10 +69,13 @@ export function withRange(texts, name, range) {
   return range.every((end) => end === null) ? others : [...others, `${range},${name}`];
 }
 
-/** Gives each key a number from 0 that no other key has. Keys of the map `before` keep theirs. */
-export function assignSlots(keys, before) {
-  const slots = new Map([...before].filter(([key]) => keys.includes(key)));
-  const free = [...keys.keys()].filter((slot) => ![...slots.values()].includes(slot));
-  for (const key of keys) if (!slots.has(key)) slots.set(key, free.shift());
+/** Gives each key a number from 0 that no other key has. It follows from the key, unless an earlier one has taken it. */
+export function assignSlots(keys, colors) {
+  const [slots, size] = [new Map(), colors * Math.ceil(keys.length / colors)];
+  for (const key of keys.toSorted()) {
+    let slot = [...key].reduce((hash, letter) => (31 * hash + letter.codePointAt(0)) % 65_521, 0) % colors;
+    while ([...slots.values()].includes(slot)) slot = (slot + 1) % size;
+    slots.set(key, slot);
+  }
   return slots;
 }

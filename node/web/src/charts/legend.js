@@ -1,10 +1,10 @@
 // The legend of a board of charts. Each entry is a job or a group, and a click hides it. The address holds the choice.
 
-import { html, signal, useLayoutEffect, useRef, useState } from '../vendor/preact.js';
+import { html, signal, useLayoutEffect, useState } from '../vendor/preact.js';
 import { count } from '../core/format.js';
 import { params, setParams, toggleParam } from '../core/route.js';
 import { assignSlots } from './layout.js';
-import { lineStyle, MUTED } from './scales.js';
+import { COLORS, lineStyle, MUTED } from './scales.js';
 import { LineKey } from './sparkline.js';
 
 const LISTED_AT_FIRST = 16;
@@ -16,11 +16,10 @@ export const pointed = signal(null);
 
 export const isHidden = (key) => (params('only').length ? !params('only').includes(key) : params('hide').includes(key));
 
-/** Returns a function from a key to its style. The first `most` visible keys get colours, and keep them. */
-export function useStyles(keys, most) {
-  const slots = useRef(new Map());
+/** Returns a function from a key to its style. The first `most` visible keys get colours. */
+export function stylesOfGroups(keys, most) {
   const colored = keys.length > most ? keys.filter((key) => !isHidden(key)).slice(0, most) : keys;
-  const current = (slots.current = assignSlots(colored, slots.current));
+  const current = assignSlots(colored, COLORS);
   return (key) => (current.has(key) ? lineStyle(current.get(key)) : MUTED);
 }
 

@@ -17,7 +17,9 @@ export function Sparkline({ values = [], fromZero }) {
   const numbers = values.filter(Number.isFinite);
   const [low, high] = [fromZero ? 0 : Math.min(...numbers), Math.max(...numbers)];
   const y = (value) => HEIGHT * (1 - (value - low) / (high - low || 1));
-  const points = numbers.map((value, at) => `${(WIDTH * at) / (numbers.length - 1)} ${y(value)}`);
+  const x = (at) => (WIDTH * at) / (values.length - 1 || 1);
+  const points = values.flatMap((value, at) => (Number.isFinite(value) ? [`${x(at)} ${y(value)}`] : []));
+  const gaps = values.flatMap((value, at) => (Number.isFinite(value) ? [] : [`M${x(at)} 0V${HEIGHT}`]));
   return html`
     <svg class="sparkline" width=${WIDTH} height=${HEIGHT} aria-hidden="true">
       ${fromZero && points.length > 1 && html`<path class="area" d="M${points.join('L')}V${HEIGHT}H0z" />`}
@@ -28,6 +30,7 @@ export function Sparkline({ values = [], fromZero }) {
           <path d="M${points.at(-1)}h0" stroke-width="4" />
         `
       }
+      ${gaps.length > 0 && html`<path class="not-finite" d=${gaps.join('')} />`}
     </svg>
   `;
 }

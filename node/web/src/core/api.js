@@ -3,24 +3,30 @@
 import { signal } from '../vendor/preact.js';
 import { sentence } from './format.js';
 import { parseResponse } from './json.js';
+import { noteMessages } from './messages.js';
+import { marksOf, noteAnswer } from './repeats.js';
 
 export const API = '/api/fnode/v1';
 const KEY_HEADER = 'fnode-session-key';
 const TIMEOUT_MS = 60_000;
+/** These requests have a body, but change nothing. */
+const QUESTION = /^\/(search|curves|results|retractions\/preview|page\/login)$|\/calls$/;
 
 /** The user, role, node and cluster. `null` without a session. */
 export const session = signal(null);
-/** Why there is no session: `missing`, `bad-link`, `ended` or `unreachable`. */
+/** Why there is no session: `missing`, `bad-link`, `ended`, `forbidden` or `unreachable`. */
 export const loginProblem = signal(null);
 /** Time of the first request that did not reach the node. `null` while the node responds. */
 export const offlineSince = signal(null);
 
 /** The projects in which the user has the level `admin`. */
 const administered = signal([]);
+const hasAdminScope = signal(false);
 
 export const isOwner = () => session.value?.role === 'owner';
 export const maySubmit = () => isOwner() || session.value?.role === 'submit';
 export const isAdmin = () => isOwner() || Boolean(session.value?.is_admin);
+export const mayManageTokens = () => isAdmin() || hasAdminScope.value;
 /** Whether to offer changes of a job or another object. The node has the last word. */
 export const mayChange = ({ user, project }) =>
   isAdmin() || (maySubmit() && (user === session.value.user || administered.value.includes(project)));
@@ -35,9 +41,13 @@ class ApiError extends Error {
 /** A template tag that encodes each value as one part of a URL. */
 export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));
 
+const isChange = (method, url) => method !== 'GET' && !QUESTION.test(url);
+
 /** Sends a request and returns its successful `Response`. Errors have a `code` and a message for people. */
-export async function request(method, url, { body, signal, prefix = API, timeoutMs = TIMEOUT_MS } = {}) {
-  const headers = { [KEY_HEADER]: localStorage.getItem(KEY_HEADER) ?? '' };
+export async function request(method, url, { body, signal, isPreview, prefix = API, timeoutMs = TIMEOUT_MS } = {}) {
+  const text = !isPreview && prefix === API && isChange(method, url) && JSON.stringify([method, url, body]);
+  const headers = { [KEY_HEADER]: localStorage.getItem(KEY_HEADER) ?? '', ...(text && marksOf(text)) };
+  if (isPreview) headers['fnode-preview'] = '1';
   if (body) headers['content-type'] = 'application/json';
   const abort = AbortSignal.any([AbortSignal.timeout(timeoutMs), signal].filter(Boolean));
   const options = { method, headers, body: JSON.stringify(body), signal: abort };
@@ -47,14 +57,20 @@ export async function request(method, url, { body, signal, prefix = API, timeout
     throw new ApiError({ code: 'offline', message: 'the node does not respond' });
   });
   offlineSince.value = null;
+  if (text) noteAnswer(text, response);
   if (response.ok) return response;
   if (response.status === 401 && prefix === API && url !== '/page/login' && session.value) endSession('ended');
   const { error } = await response.json().catch(() => ({}));
   throw new ApiError(error ?? { code: 'unknown', message: `the node answered with status ${response.status}` });
 }
 
-export const send = async (method, url, body, signal) =>
-  parseResponse(await (await request(method, url, { body, signal })).text());
+export async function send(method, url, body, signal, timeoutMs) {
+  const response = await request(method, url, { body, signal, timeoutMs });
+  const answer = parseResponse(await response.text());
+  if (isChange(method, url)) noteMessages(answer, response.headers);
+  return answer;
+}
+
 export const get = (url, signal) => send('GET', url, undefined, signal);
 // The page shows the times of this computer. The first use of `Intl` is slow, so only a filter with a time asks it.
 const zoneOf = (filter = '') =>
@@ -88,14 +104,16 @@ export async function startSession(code) {
     session.value = await get('/page/session');
     loginProblem.value = null;
     administered.value = [];
+    hasAdminScope.value = false;
     if (maySubmit() && !isAdmin()) get('/whoami').then(readLevels, () => {});
   } catch (error) {
     if (error.code === 'unauthorized') endSession(code ? 'bad-link' : 'missing');
-    else endSession('unreachable');
+    else endSession(error.code === 'forbidden' ? 'forbidden' : 'unreachable');
   }
 }
 
 function readLevels({ scope, user: { projects } }) {
+  hasAdminScope.value = scope === 'admin';
   if (scope === 'admin') administered.value = Object.keys(projects).filter((name) => projects[name] === 'admin');
 }
 

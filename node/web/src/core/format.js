@@ -45,7 +45,7 @@ export function roughly(ms) {
 }
 
 export const clock = (unixMs) => new Date(unixMs).toTimeString().slice(0, 5);
-export const exactTime = (unixMs) => String(new Date(unixMs)).slice(0, 24);
+export const exactTime = (unixMs) => String(new Date(unixMs)).slice(0, 33);
 
 export function time(unixMs, now = Date.now()) {
   const [date, today] = [new Date(unixMs).toDateString(), new Date(now).toDateString()];
@@ -71,12 +71,12 @@ export function value(logged, digits = 4) {
 export function metric(logged) {
   const size = Math.abs(logged);
   const isFraction = typeof logged === 'number' && !Number.isInteger(logged) && size >= 1e-3 && size < 1e4;
-  return isFraction ? logged.toFixed(size < 10 ? 4 : 2) : value(logged);
+  return isFraction ? logged.toFixed(size < 0.01 ? 6 : size < 10 ? 4 : 2) : value(logged);
 }
 
 export function delta(difference) {
   const size = Math.abs(difference);
-  return (difference < 0 ? '−' : '+') + (size < 1e-3 ? value(size, 2) : metric(size));
+  return (difference < 0 ? '−' : '+') + (size < 1e-3 ? value(size, 2) : size < 0.01 ? size.toFixed(4) : metric(size));
 }
 
 /** A value that somebody has chosen, such as 0.99995, keeps its digits. A drawn one has `digits` of them. */

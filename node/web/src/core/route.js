@@ -31,7 +31,8 @@ export function href(path, values = {}, start = '') {
   return `#${path}${query.size ? '?' : ''}${String(query).replace(/%3A|%2C|%2F/g, decodeURIComponent)}`;
 }
 
-export const jobHref = (id, values) => href(`/job/${id}`, values);
+/** The overview gives the jobs of closed projects ids that lead nowhere. */
+export const jobHref = (id, values) => (id?.startsWith('closed-') ? undefined : href(`/job/${id}`, values));
 export const sweepHref = (id) => href(`/sweep/${id}`);
 export const projectHref = (name, values) => href(`/projects/${encodeURIComponent(name)}`, values);
 /** `kind` is `dataset` or `model`. Without a label, the address shows the newest version. */

@@ -10,6 +10,7 @@ const TITLES = {
   missing: 'Log in with a link or a token',
   'bad-link': 'This link was already used or has expired',
   ended: 'Your session has ended',
+  forbidden: 'Your user is disabled, or may no longer use this node',
   unreachable: 'This node does not respond',
 };
 

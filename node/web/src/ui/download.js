@@ -8,4 +8,8 @@ export function saveFile(download, text, type) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-export const saveCsv = (download, lines) => saveFile(download, writeCsv(lines), 'text/csv');
+/** Without a byte order mark, Excel reads only ASCII correctly. */
+export function saveCsv(download, lines) {
+  const text = writeCsv(lines);
+  saveFile(download, /\P{ASCII}/u.test(text) ? `\uFEFF${text}` : text, 'text/csv');
+}

@@ -23,11 +23,14 @@ import { closeDialog } from './overlays.js';
 
 async function loadPlaces(signal) {
   const urls = ['/projects', '/nodes', '/sweeps', '/services', '/models?limit=1000', '/datasets?limit=1000'];
-  const lists = await Promise.all([...urls, '/schedules', '/workspaces', '/pipelines'].map((url) => get(url, signal)));
+  const lists = await Promise.all(
+    [...urls, '/schedules', '/workspaces', '/pipelines', '/views'].map((url) => get(url, signal)),
+  );
   const [{ projects }, { nodes }, { sweeps }, { services }, models, datasets, ...others] = lists;
-  const [{ schedules }, { workspaces }, { pipelines }] = others;
+  const [{ schedules }, { workspaces }, { pipelines }, { views }] = others;
   return [
     ...projects.map(({ name }) => ({ name, note: 'Project', open: () => go(projectHref(name)) })),
+    ...Object.entries(views).map(([name, { route }]) => ({ name, note: 'View', open: () => go(`#${route}`) })),
     ...services.map(({ name }) => ({ name, note: 'Service', open: () => go(serviceHref(name)) })),
     ...schedules.map(({ name }) => ({ name, note: 'Schedule', open: () => go(scheduleHref(name)) })),
     ...workspaces.map(({ name }) => ({ name, note: 'Workspace', open: () => go(workspaceHref(name)) })),
@@ -53,13 +56,17 @@ async function loadPlaces(signal) {
 
 function useResults(text, onJob) {
   const filter = text.split(/\s+/).filter(Boolean).map(quote).join(' ');
-  const jobs = useQuery([filter], (signal) => search({ filter, columns: [], limit: 8 }, signal), { delay: 60 });
+  const jobs = useQuery(
+    [filter],
+    (signal) => search({ filter, archived: Boolean(filter), columns: [], limit: 8 }, signal),
+    { delay: 60 },
+  );
   const places = useQuery(!onJob, loadPlaces);
   const named = (places.data ?? []).filter(({ name }) => text && name.toLowerCase().includes(text.toLowerCase()));
   const found = (jobs.data?.rows ?? []).map((job) => ({
     name: jobName(job),
     state: job.state,
-    note: `${job.project} · ${time(job.submitted)}`,
+    note: `${job.project} · ${job.archived ? 'archived' : time(job.submitted)}`,
     open: () => (onJob ? onJob(job) : go(jobHref(job.id))),
   }));
   return { results: [...named.slice(0, 6), ...found], error: jobs.error, isStale: jobs.isStale || places.isStale };

@@ -1,30 +1,48 @@
 // Everything that floats above a screen: dialogs, menus, and toasts that report the result of an action.
 
 import { html, signal, useLayoutEffect, useRef, useState } from '../vendor/preact.js';
-import { session } from '../core/api.js';
+import { send, session } from '../core/api.js';
+import { sentence } from '../core/format.js';
 import { refresh } from '../core/live.js';
+import { takeMessages } from '../core/messages.js';
 import { Button, Notice } from './basics.js';
+import { Effects } from './effects.js';
 import { StateIcon } from './icons.js';
 
 const TOAST_MS = 8000;
+const FRESH_MS = 2000;
 const TOASTS_MAX = 3;
 const toasts = signal([]);
 const dialog = signal(null);
 
 const dismiss = (entry) => (toasts.value = toasts.value.filter((other) => other !== entry));
 
-/** Shows a message. An error stays until it is closed. */
-export function toast(text, { isError, undo } = {}) {
-  const entry = { text, isError, undo };
+/** Shows a message. An error or a warning stays until it is closed, or until the user leaves the screen. */
+export function toast(text, { isError, isWarning, detail, undo } = {}) {
+  const entry = { text, isError, isWarning, detail, undo, shownAt: Date.now() };
   toasts.value = [...toasts.value, entry].slice(-TOASTS_MAX);
-  if (!isError) setTimeout(() => dismiss(entry), TOAST_MS);
+  if (!isError && !isWarning) setTimeout(() => dismiss(entry), TOAST_MS);
+}
+
+/** An action may open another screen, and its message comes along. */
+function dismissOld() {
+  toasts.value = toasts.value.filter((it) => !(it.isError || it.isWarning) || Date.now() - it.shownAt < FRESH_MS);
+}
+
+/** Reports an action with all that the node has said about it. A sentence for each of many jobs would say nothing new. */
+function report(done, undo) {
+  const { results, warnings } = takeMessages();
+  const said = results.length === 1 ? sentence(results[0]) : undefined;
+  if (done ?? said) toast(done ?? said, { detail: done && said, undo });
+  for (const warning of warnings) toast(sentence(warning), { isWarning: true });
 }
 
 /** Runs an action, reports its result, and reloads the data of the page. */
 export async function act(run, done, undo) {
+  takeMessages();
   try {
     await run();
-    if (done) toast(done, { undo });
+    report(done, undo);
   } catch (error) {
     toast(error.message, { isError: true });
   }
@@ -55,42 +73,87 @@ export function Command({ text }) {
 export const openDialog = (title, content) => (dialog.value = { title, content });
 export const closeDialog = () => (dialog.value = null);
 
-/** Opens a dialog with a form. `run` gets the values of its fields. If it throws, the dialog shows the error. */
+/**
+ * Opens a dialog with a form. `run` gets the values of its fields, and the set of the names of those that the user has
+ * changed. If it throws, the dialog shows the error. `change` gets the same, and returns the request as its method,
+ * address and body. The dialog then shows the effects of that request, and without `run` also sends it.
+ */
 export const ask = ({ title, ...form }) => openDialog(title, html`<${Form} ...${form} />`);
 
-/** Asks before something is stopped. `what` completes the text of the button. */
-export function confirmStop(name, what, text, run) {
-  ask({ title: `Stop ${name}?`, text, confirm: `Stop ${what}`, isDangerous: true, run, done: `Stopping ${name}` });
+/** Asks before something is stopped. `what` completes the text of the button. `how` has `run` or `change`. */
+export function confirmStop(name, what, text, how) {
+  ask({ title: `Stop ${name}?`, text, confirm: `Stop ${what}`, isDangerous: true, done: `Stopping ${name}`, ...how });
 }
 
 /** Like `confirmStop`, for a removal. */
-export function confirmRemoval(name, what, text, run) {
-  ask({ title: `Remove ${name}?`, text, confirm: `Remove ${what}`, isDangerous: true, run, done: `Removed ${name}` });
+export function confirmRemoval(name, what, text, how) {
+  ask({
+    title: `Remove ${name}?`,
+    text,
+    confirm: `Remove ${what}`,
+    isDangerous: true,
+    done: `Removed ${name}`,
+    ...how,
+  });
 }
 
-function Form({ text, fields, confirm, isDangerous, run, done }) {
+/** `after` gets the answer of the node. */
+function Form({ text, fields, confirm, isDangerous, change, run, after, done }) {
   const [{ isBusy, error }, setState] = useState({});
+  const [previewed, setPreviewed] = useState();
+  const [isShown, setShown] = useState(!change);
+  const [form, first] = [useRef(), useRef()];
+  function read() {
+    const values = Object.fromEntries(new FormData(form.current));
+    first.current ??= values;
+    const names = Object.keys({ ...first.current, ...values });
+    return [values, new Set(names.filter((name) => values[name] !== first.current[name]))];
+  }
+  function preview() {
+    const input = read();
+    try {
+      setPreviewed(change && form.current.matches(':valid') ? change(...input) : null);
+    } catch {
+      // The button reports what is wrong with the input.
+      setPreviewed(null);
+    }
+  }
+  useLayoutEffect(preview, []);
+  function onInput() {
+    if (error) setState({});
+    // A choice may add or remove other fields.
+    if (change) setTimeout(() => form.current && preview());
+  }
   async function submit(event) {
     event.preventDefault();
     const own = dialog.value;
     setState({ isBusy: true });
+    takeMessages();
     try {
-      await run(Object.fromEntries(new FormData(event.target)));
+      const answer = await (run ? run(...read()) : send(...change(...read())));
+      after?.(answer);
       if (dialog.value === own) closeDialog();
-      if (done) toast(done);
+      report(done);
     } catch (error) {
       if (dialog.value === own) setState({ error });
       else toast(error.message, { isError: true });
     }
     refresh();
   }
+  const effects = { change: previewed, isRefused: Boolean(error), onShown: () => setShown(true) };
   return html`
-    <form class="stack" onSubmit=${submit}>
+    <form class="stack" ref=${form} onSubmit=${submit} onInput=${onInput}>
       ${text && html`<p class="muted">${text}</p>`} ${fields}
+      ${change && previewed !== undefined && html`<${Effects} ...${effects} />`}
       ${error && html`<${Notice} kind="failed">${error.message}<//>`}
       <footer class="row push">
         <${Button} onClick=${closeDialog}>Cancel<//>
-        <${Button} type="submit" kind=${isDangerous ? 'primary danger' : 'primary'} disabled=${isBusy}>${confirm}<//>
+        <${Button}
+          type="submit"
+          kind=${isDangerous ? 'primary danger' : 'primary'}
+          disabled=${isBusy || (isDangerous && !isShown)}
+          >${confirm}<//
+        >
       </footer>
     </form>
   `;
@@ -130,8 +193,8 @@ function Toast({ entry }) {
   }
   return html`
     <div class="toast row">
-      <${StateIcon} state=${entry.isError ? 'failed' : 'completed'} />
-      <span>${entry.text}</span>
+      <${StateIcon} state=${entry.isError ? 'failed' : entry.isWarning ? 'warning' : 'completed'} />
+      <span><span>${entry.text}</span>${entry.detail && html`<small class="muted">${entry.detail}</small>`}</span>
       ${entry.undo && html`<button class="link" onClick=${undo}>Undo</button>`}
       <${Button} icon="close" label="Dismiss" kind="quiet small push" onClick=${() => dismiss(entry)} />
     </div>
@@ -139,6 +202,10 @@ function Toast({ entry }) {
 }
 
 export function Overlays() {
+  useLayoutEffect(() => {
+    addEventListener('hashchange', dismissOld);
+    return () => removeEventListener('hashchange', dismissOld);
+  }, []);
   return html`
     ${dialog.value && html`<${Dialog} key=${dialog.value.title} ...${dialog.value} />`}
     <div class="toasts" aria-live="polite">${toasts.value.map((entry) => html`<${Toast} entry=${entry} />`)}</div>

@@ -59,8 +59,11 @@ scenario('a model is deployed, tried, given a canary, rolled back and stopped', 
   await sharesAre(10, 90);
   await field('Share of r2').fill('25');
   await press('Apply');
+  await see(/^Revision 2 .* goes from 10 % to 25 %/);
+  await confirm();
   await sharesAre(25, 75);
   await press('Roll back');
+  await see(/^Revision 1 .* goes from 75 % to 100 %/);
   await confirm();
   await sharesAre(0, 100);
   await press('Scale');

@@ -112,7 +112,10 @@ test('a range in the address may be open, and its metric may have commas', () =>
 });
 
 test('lines keep their styles, and no two of them look the same', () => {
-  deepEqual(Object.fromEntries(assignSlots(['new', 'b'], assignSlots(['a', 'b'], new Map()))), { b: 1, new: 0 });
+  const keys = [...'abcdefghijk'];
+  deepEqual(assignSlots(keys.toReversed(), 8), assignSlots(keys, 8));
+  equal(new Set(assignSlots(keys, 8).values()).size, keys.length);
+  equal(assignSlots(['b'], 8).get('b'), assignSlots(['a', 'b'], 8).get('b'));
   equal(new Set(Array.from({ length: 16 }, (_, at) => JSON.stringify(lineStyle(at)))).size, 16);
 });
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use proto::experiment::dropped::SmallerBundle;
 use proto::history::record::{AttemptRecord, CHECKPOINTS_MAX, Checkpoint, GroupRecord, JobRecord, Marks};
 use proto::model::blob::ContentId;
 use proto::model::fields::EXPIRED;
@@ -150,6 +151,11 @@ impl Item {
         Self { root: Root::manifest(bundle.manifest), kind, bytes: bundle.total_bytes, key, need }
     }
 
+    /// The list of a bundle from which files were dropped.
+    fn of_list(kind: ItemKind, smaller: &SmallerBundle, key: GroupId, need: Need) -> Self {
+        Self { root: Root::blob(smaller.original), kind, bytes: smaller.list_bytes, key, need }
+    }
+
     /// Whether a job cannot go on without it. Its repair comes first, and does not wait for a node that is away.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
@@ -162,7 +168,8 @@ impl Item {
 #[must_use]
 pub fn of_group(group: GroupId, record: &GroupRecord, need: Need) -> Vec<Item> {
     let Some(spec) = record.submitted.as_ref().map(|submitted| &submitted.spec) else { return Vec::new() };
-    let mut items = Vec::from_iter(spec.bundle.map(|code| Item::of_bundle(ItemKind::Code, code, group, need)));
+    let mut items = Vec::from_iter(record.stored_code().map(|code| Item::of_bundle(ItemKind::Code, code, group, need)));
+    items.extend(record.smaller_code().map(|it| Item::of_list(ItemKind::Code, &it, group, need)));
     if let Some(id) = spec.shell().and_then(ShellRef::content_id) {
         // A backup without secrets lacks them, and only a rerun needs those of a finished job.
         let need = need.optional_if(record.is_finished());
@@ -181,7 +188,9 @@ pub fn of_group(group: GroupId, record: &GroupRecord, need: Need) -> Vec<Item> {
 /// The items of all attempts of a job.
 #[must_use]
 pub fn of_job(group: GroupId, record: &JobRecord, need: Need) -> Vec<Item> {
-    let mut items = Vec::new();
+    let mut items =
+        Vec::from_iter(record.smaller_bundles().iter().map(|it| Item::of_list(ItemKind::Outputs, it, group, need)));
+    let record = &*record.without_dropped();
     let is_running = record.attempts.values().any(AttemptRecord::is_running);
     for (age, checkpoint) in kept(record).enumerate() {
         // The outputs of a completed job have the files of its checkpoint.

@@ -200,6 +200,14 @@ pub struct JobQuery {
     pub after: String,
 }
 
+/// Which outputs of a job are deleted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DropQuery {
+    /// A pattern as in `.gitignore`, such as `*.ckpt`.
+    pub pattern: String,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct StopQuery {

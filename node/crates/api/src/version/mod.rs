@@ -130,6 +130,9 @@ pub struct AssetDetails {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct LineageJob {
     pub id: String,
+    /// Whether only this description is left of the job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_deleted: bool,
     pub name: String,
     pub project: String,
     pub user: String,

@@ -322,7 +322,10 @@ pub struct DeleteArgs {
     /// All experiments of this directory's project that match a condition, as in fnode jobs. They are shown first
     #[arg(long = "where", value_name = "FILTER", conflicts_with = "jobs", value_parser = values::condition)]
     pub(crate) condition: Option<String>,
-    /// Do not ask before matching jobs or a kept job are deleted
+    /// Delete only the outputs that match a pattern as in .gitignore, such as '*.ckpt'. Code and metrics stay
+    #[arg(long, value_name = "PATTERN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) files: Option<String>,
+    /// Do not ask before matching jobs, outputs or a kept job are deleted
     #[arg(long, short)]
     pub(crate) yes: bool,
 }

@@ -276,16 +276,15 @@ fn audit_table(page: &AuditPage) -> String {
             1..400 => "done".to_owned(),
             status => format!("failed ({status})"),
         };
-        let action =
-            if entry.count > 1 { format!("{} × {}", entry.count, entry.action) } else { entry.action.clone() };
+        let what =
+            if entry.what.is_empty() { format!("{} {}", entry.action, entry.target) } else { entry.what.clone() };
+        let what = if entry.count > 1 { format!("{} × {what}", entry.count) } else { what };
         let origin: Vec<&str> = [&entry.node, &entry.from, &entry.via]
             .into_iter()
             .map(String::as_str)
             .filter(|it| !it.is_empty())
             .collect();
-        [&date(entry.unix_ms), &entry.user, &origin.join(", "), &action, &entry.project, &entry.target, &result]
-            .map(Cell::new)
-            .into()
+        [&date(entry.unix_ms), &entry.user, &origin.join(", "), &entry.project, &what, &result].map(Cell::new).into()
     };
-    table(&["time", "user", "from", "action", "project", "object", "result"], page.entries.iter().map(row))
+    table(&["time", "user", "from", "project", "what", "result"], page.entries.iter().map(row))
 }

@@ -67,6 +67,7 @@ pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Pr
     let seen = tokio::time::timeout(patience, look(&mut client.another(), &node.id)).await.ok().transpose()?;
     let (is_unknown, mut handover) = (seen.is_none(), seen.filter(|_| !node.is_me).unwrap_or_default());
     if !args.yes {
+        crate::output::question::show(&client.preview(hyper::Method::DELETE, &path, None::<&()>).await?);
         if (args.force || !handover.is_reachable) && !handover.at_risk.is_empty() {
             say(&consequences(&handover));
         }

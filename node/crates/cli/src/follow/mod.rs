@@ -46,6 +46,8 @@ pub struct LogStart {
     pub(crate) rank: u32,
     /// Whether the errors of the job and the lines of the node go to standard error.
     pub(crate) separates_notes: bool,
+    /// Whether standard output goes to a file or a program, without the errors.
+    pub(crate) is_data: bool,
 }
 
 /// A part of a log as JSON.
@@ -109,7 +111,7 @@ pub async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -> Resul
         since_unix_ms: args.since.unwrap_or(0),
         attempt: args.attempt.clone().unwrap_or_default(),
         rank: args.rank,
-        separates_notes: false,
+        ..LogStart::default()
     };
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
@@ -366,7 +368,8 @@ async fn print_logs(
     output: Printer,
     begin: Begun<'_>,
 ) -> Result<Followed, ClientError> {
-    let mut position = LogPosition { notes: start.separates_notes.then(NoteFilter::default), ..LogPosition::default() };
+    let mut position =
+        LogPosition { notes: start.separates_notes.then(|| NoteFilter::new(start.is_data)), ..LogPosition::default() };
     if start.tail > 0 && print_log(client, id, &start, &mut position, None, output).await? {
         start = LogStart { tail: 0, since_unix_ms: 0, ..start };
     }

@@ -4,7 +4,7 @@ use api::job::MarkRequest;
 use client::error::ClientError;
 use client::find_job::find_job;
 use client::report::counted;
-use client::{Client, segment};
+use client::{Client, query, segment};
 use hyper::Method;
 
 use super::{change_each, lines_table};
@@ -38,6 +38,9 @@ async fn matching(
 }
 
 pub(crate) async fn delete(mut client: Client, args: &DeleteArgs, output: Printer) -> Result<Exit, ClientError> {
+    if let Some(pattern) = &args.files {
+        return delete_outputs(client, args, pattern, output).await;
+    }
     let jobs = match &args.condition {
         Some(condition) => matching(&mut client, condition, ("Delete", args.yes), output).await?,
         None => args.jobs.clone(),
@@ -47,6 +50,9 @@ pub(crate) async fn delete(mut client: Client, args: &DeleteArgs, output: Printe
         let path = format!("/jobs/{}", segment(&id));
         if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
             let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;
+            if !jobs.is_empty() {
+                question::show(&client.preview(Method::DELETE, &path, None::<&()>).await?);
+            }
             if let Some(kept) = jobs.first()
                 && !question::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
             {
@@ -56,6 +62,31 @@ pub(crate) async fn delete(mut client: Client, args: &DeleteArgs, output: Printe
         print_done(&client.delete(&path).await?, output)
     })
     .await
+}
+
+async fn delete_outputs(
+    mut client: Client,
+    args: &DeleteArgs,
+    pattern: &str,
+    output: Printer,
+) -> Result<Exit, ClientError> {
+    let jobs = match &args.condition {
+        Some(condition) => matching(&mut client, condition, ("", true), output).await?,
+        None => args.jobs.clone(),
+    };
+    let mut paths = Vec::new();
+    for job in &jobs {
+        let id = find_job(&mut client, job).await?;
+        let path = format!("/jobs/{}/outputs{}", segment(&id), query(&[("pattern", pattern.to_owned())]));
+        let effects = client.preview(Method::DELETE, &path, None::<&()>).await?;
+        paths.extend((!effects.is_empty()).then_some(path));
+        question::show(&effects);
+    }
+    if paths.is_empty() {
+        return Err(ClientError::usage(format!("no output matches {pattern:?}"), "fnode job files lists them"));
+    }
+    question::require(args.yes, "Delete these files?")?;
+    crate::several::each(&paths, output, async |path, output| print_done(&client.delete(path).await?, output)).await
 }
 
 pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Printer) -> Result<Exit, ClientError> {

@@ -16,6 +16,11 @@ pub(crate) fn confirmed(question: &str) -> Result<bool, ClientError> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
+/// Prints what the node says that a change will do.
+pub(crate) fn show(effects: &[String]) {
+    effects.iter().for_each(|effect| super::say(&format!("fnode: {}", client::report::clean(effect, &[]))));
+}
+
 /// Fails unless the user has agreed before, or does so now.
 pub(crate) fn require(has_agreed: bool, question: &str) -> Result<(), ClientError> {
     if has_agreed || confirmed(question)? {

@@ -55,7 +55,7 @@ pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Pri
         SweepCommand::Stop(args) => print_done(&change(&mut client, &args.sweep, "stop", &()).await?, output),
         SweepCommand::Delete(args) => {
             let jobs = vec![details(&mut client, &args.sweep).await?.line.id];
-            let args = crate::args::DeleteArgs { jobs, condition: None, yes: args.yes };
+            let args = crate::args::DeleteArgs { jobs, condition: None, files: None, yes: args.yes };
             super::jobs::tidying::delete(client, &args, output).await
         }
         SweepCommand::Resume(args) => resume(client, &args, output).await,

@@ -29,7 +29,7 @@ use self::restarts::{RequestTry, RestartWait};
 use crate::error::ClientError;
 use crate::report;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
-use api::http::{API_PREFIX, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER, WARNING_HEADER};
+use api::http::{API_PREFIX, CHALLENGE_HEADER, PREVIEW_HEADER, PROOF_HEADER, VERSION_HEADER, WARNING_HEADER};
 use api::job::names::{CONTEXT_HEADER, NOTE_HEADER};
 use local::api_file::{ApiFile, is_proof};
 
@@ -81,6 +81,8 @@ pub struct Client {
     /// In a job, the request that is being sent.
     request: Option<RequestTry>,
     completion: Option<Completion>,
+    /// Whether the request that is being sent asks only for its effects.
+    is_preview: bool,
 }
 
 /// The socket of a node that serves several users of this machine.
@@ -213,13 +215,26 @@ impl Client {
             None => Bytes::new(),
             Some(body) => {
                 let bytes = serde_json::to_vec(body).map_err(|error| self.broken(format!("was sent {error}")))?;
-                match self.completion {
+                match self.completion.filter(|_| !self.is_preview) {
                     Some(complete) => Bytes::from(complete(self, path, bytes).await?),
                     None => Bytes::from(bytes),
                 }
             }
         };
         self.exchange(method, path, "application/json", bytes).await
+    }
+
+    /// What this request would do, as sentences. It changes nothing.
+    pub async fn preview(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+    ) -> Result<Vec<String>, ClientError> {
+        self.is_preview = true;
+        let preview = self.json::<api::Preview>(method, path, body).await;
+        self.is_preview = false;
+        Ok(preview?.effects)
     }
 
     /// Sends a request with this body and returns the JSON of the response.
@@ -326,6 +341,9 @@ impl Client {
         let context = self.context.as_ref().map(|context| format!("{context}{}", crate::project::destination()));
         if let Some(context) = context.and_then(|context| context.parse().ok()) {
             headers.insert(CONTEXT_HEADER, context);
+        }
+        if self.is_preview {
+            headers.insert(PREVIEW_HEADER, HeaderValue::from_static("1"));
         }
         if let Some(of_job) = of_job {
             of_job.add_to(headers);

@@ -58,6 +58,7 @@ impl LoopActor {
     }
 
     pub(super) fn on_stored(&mut self, ticket: StoreTicket, result: Result<Committed, StoreError>) {
+        self.end_standstill();
         self.report_journal(result.as_ref().err());
         match result {
             Ok(mut committed) => {

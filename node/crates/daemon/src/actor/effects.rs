@@ -4,6 +4,7 @@ use proto::cluster::message::{BUNDLES_MAX, MESSAGE_MAX, Message};
 use proto::history::log::EntryRange;
 use proto::history::record::{GroupRecord, Record, RecordKey};
 use proto::model::job::BundleRef;
+use proto::people::hours::lost_end_event;
 use proto::sweep::{ROUNDS_MAX, generator_id, round_group};
 use proto::{GroupId, JobState, NodeId};
 use rules::storage::output_replication::JobArtifacts;
@@ -27,6 +28,11 @@ impl LoopActor {
             Effect::Send { to, message } => self.context.send(to, &message),
             Effect::Listen { node, within } => self.listen(node, within),
             Effect::Store { ticket, entries } => {
+                let own = entries.iter().filter(|entry| entry.position().log.author == self.context.me);
+                let ends = own
+                    .flat_map(|entry| entry.events())
+                    .filter_map(|event| lost_end_event(event, crate::context::unix_ms()));
+                Vec::from_iter(ends).into_iter().for_each(|event| self.write(event));
                 self.state.commits.push(ticket, entries);
                 self.commit_waiting();
             }

@@ -17,6 +17,7 @@ mod problems;
 mod refresh;
 mod reports;
 mod shutdown;
+mod standstill;
 mod temporary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -102,6 +103,7 @@ pub(crate) struct LoopState {
     data_paths_changed: bool,
     commits: CommitQueue,
     problems: problems::ProblemState,
+    standstill: standstill::Standstill,
 }
 
 impl LoopState {
@@ -208,6 +210,9 @@ impl LoopActor {
 
     /// Passes the collected inputs to the core and executes the effects, until no inputs are left.
     fn turn(&mut self) {
+        if self.state.standstill.is_active && self.state.closing.is_none() {
+            return self.hold_inputs();
+        }
         while !self.state.inputs.is_empty() {
             for input in std::mem::take(&mut self.state.inputs) {
                 let effects = self.core.step(self.now(), input);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use proto::cluster::message::Accepting;
 use proto::cluster::obstacle::Obstacle;
 use proto::model::job::StartFailure;
 use proto::{Ending, NodeId, Timestamp};
@@ -10,6 +11,7 @@ use rules::Input;
 use rules::cluster::problem::{Cause, PeerEvidence, Problem, ProblemMessage, SHORTAGE_FACT, Shortage, StopReason};
 
 use super::LoopActor;
+use crate::cluster::exclusion::Exclusion;
 use crate::cluster::shortage;
 use crate::log_targets::CLUSTER_LOG_TARGET;
 use crate::spawn;
@@ -32,6 +34,8 @@ pub(super) struct ProblemState {
     logged: BTreeMap<NodeId, VecDeque<Problem>>,
     failed_start: Option<(Shortage, Timestamp)>,
     pub(super) runner_pid: Option<u32>,
+    /// Whether this node has ended its jobs, because it was removed.
+    has_ended_jobs: bool,
     /// Whether the last commit has failed.
     pub(super) is_journal_failing: bool,
 }
@@ -58,8 +62,22 @@ impl LoopActor {
     }
 
     pub(super) fn look_for_problems(&mut self) {
-        self.test_paths();
-        self.log_problems();
+        self.look_at_commits();
+        self.end_jobs_if_removed();
+        if !self.state.standstill.is_reported {
+            self.test_paths();
+            self.log_problems();
+        }
+    }
+
+    /// The cluster runs the jobs of a removed node elsewhere.
+    fn end_jobs_if_removed(&mut self) {
+        if self.membership.exclusion() == Some(Exclusion::Removed) {
+            self.state.inputs.push(Input::Accepting(Accepting::Paused));
+            if !std::mem::replace(&mut self.state.problems.has_ended_jobs, true) {
+                self.attempts.interrupt_all();
+            }
+        }
     }
 
     fn test_paths(&mut self) {

@@ -32,11 +32,12 @@ impl NamedPath {
 }
 
 pub(super) fn code_of(group: &GroupRecord) -> Option<NamedPath> {
-    Some(NamedPath::directory("code/", group.submitted.as_ref()?.spec.bundle?.manifest))
+    Some(NamedPath::directory("code/", group.stored_code()?.manifest))
 }
 
 /// The files of a job below `dir`. Attempts that do not count are in `attempts/`.
 pub(super) fn paths_of_job(job: &JobRecord, dir: &str) -> Vec<NamedPath> {
+    let job = &*job.without_dropped();
     // The outputs of a completed job have the files of its checkpoint.
     let checkpoint = rules::checkpoint::kept(job).next().filter(|_| job.state() != JobState::Completed);
     let mut paths =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::storage::{DeletionEstimate, DeletionQuery, SpaceUse};
 use proto::version::{from_text, to_text};
 use proto::{JobId, Member};
-use rules::keeping::ItemKind;
+use rules::keeping::{Form, Item, ItemKind};
 
 use super::Cleanup;
 use super::references::References;
@@ -42,9 +42,10 @@ pub(crate) async fn respond(cleanup: &Arc<Cleanup>, query: &str) -> Option<Keepe
 }
 
 async fn frees_here(cleanup: &Arc<Cleanup>, query: DeletionQuery) -> Result<u64, NodeError> {
+    let jobs: Vec<JobId> = query.job.split(',').filter_map(|id| id.parse().ok()).collect();
+    let later = cleanup.without_unused_copies(&jobs, cleanup.written_by(jobs.clone()).await?).await?;
     let cleanup = cleanup.clone();
     blocking(move || {
-        let jobs: Vec<JobId> = query.job.split(',').filter_map(|id| id.parse().ok()).collect();
         let inventory = Inventory::read(&cleanup.context.store)?;
         if jobs.is_empty() && !inventory.named.iter().any(|it| is_deleted(it, &query, &jobs)) {
             return Err(NodeError::Unknown(
@@ -52,7 +53,13 @@ async fn frees_here(cleanup: &Arc<Cleanup>, query: DeletionQuery) -> Result<u64,
             ));
         }
         let mut references = References::of(&cleanup, &inventory)?;
-        let deleted = inventory.items().filter(|(_, named)| named.iter().all(|it| is_deleted(it, &query, &jobs)));
+        later.iter().for_each(|(_, (_, rest))| references.keep(rest));
+        let later = std::collections::BTreeSet::from_iter(later.iter().map(|(group, _)| *group));
+        let is_replaced = |Item { kind, root, key, .. }: Item| {
+            kind == ItemKind::Code && root.form == Form::Manifest && later.contains(&key)
+        };
+        let goes = |it: &NamedItem| is_deleted(it, &query, &jobs) || is_replaced(it.item);
+        let deleted = inventory.items().filter(|(_, named)| named.iter().all(goes));
         Ok(deleted.map(|(item, _)| references.release(item.root)).sum())
     })
     .await

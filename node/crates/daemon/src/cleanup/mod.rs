@@ -7,6 +7,7 @@
 pub(crate) mod checkpoints;
 mod collector;
 pub mod disk_usage;
+mod dropping;
 pub mod erasure;
 pub mod estimate;
 pub(crate) mod job_disk;

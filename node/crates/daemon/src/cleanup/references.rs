@@ -43,6 +43,9 @@ impl References {
         }
         let mut all = Self { counts: HashMap::new(), counted: BTreeSet::new(), blobs: context.blobs.for_copies() };
         let damaged: BTreeSet<ContentId> = all.blobs.damaged()?.into_iter().map(|(id, _)| id).collect();
+        for original in inventory.derive_lists(&context.blobs) {
+            all.add(Root::manifest(original));
+        }
         for (item, named) in inventory.items() {
             let is_unreadable =
                 !all.add(item.root) || (item.root.form == Form::Manifest && damaged.contains(&item.root.id));
@@ -75,6 +78,11 @@ impl References {
             None | Some(Err(NodeError::Blob(BlobError::Missing(_)))) => true,
             Some(Err(_)) => false,
         }
+    }
+
+    /// Counts the files of a list that is not stored.
+    pub(super) fn keep(&mut self, files: &proto::Manifest) {
+        files.contents().for_each(|(id, _)| *self.counts.entry(id).or_default() += 1);
     }
 
     /// Takes back the reference of one item or cached result. Returns the bytes that nothing needs any more. Blocks.

@@ -6,11 +6,13 @@ mod sources;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use proto::experiment::dropped::SmallerBundle;
 use proto::history::event::INLINE_MAX;
 use proto::{Collection, ContentId, JobId};
 use rules::keeping::{Item, ItemKind};
 use store::Store;
 
+use crate::bundle::read_manifest;
 use crate::context::{Context, unix_ms};
 use crate::error::NodeError;
 
@@ -49,6 +51,8 @@ pub(crate) struct Inventory {
     pub(crate) named: Vec<NamedItem>,
     /// A document that this version cannot read, and that may name more files.
     pub(crate) unreadable: Option<String>,
+    /// The bundles from which files were dropped.
+    smaller: Vec<SmallerBundle>,
     owners: HashSet<Arc<ItemOwner>>,
     has_inline: bool,
 }
@@ -81,6 +85,20 @@ impl Inventory {
         Ok(self)
     }
 
+    /// Stores the list of each smaller bundle whose original is here, so that its files count as a copy. Returns the
+    /// originals for which that has failed. Blocks.
+    pub(crate) fn derive_lists(&self, blobs: &blobs::BlobStore) -> Vec<ContentId> {
+        let is_lacking =
+            |it: &&SmallerBundle| blobs.has(it.rest.manifest).is_none() && blobs.has(it.original).is_some();
+        let has_failed = |it: &&SmallerBundle| {
+            let list = read_manifest(blobs, it.original).map(|files| proto::model::codec::encode(&it.files(&files)));
+            let stored = list.and_then(|list| Ok(blobs.put_bytes(&list)?));
+            stored.inspect_err(|error| tracing::warn!(%error, "cannot derive a list of files")).ok()
+                != Some(it.rest.manifest)
+        };
+        self.smaller.iter().filter(is_lacking).filter(has_failed).map(|it| it.original).collect()
+    }
+
     /// Each content once with its strictest need, and all who name it.
     pub(crate) fn items(&self) -> impl Iterator<Item = (Item, &[NamedItem])> {
         self.named.chunk_by(has_same_root).map(merged)
@@ -108,7 +126,7 @@ impl Inventory {
 
 /// Whether it is a log or a cached result that is stored in the journal.
 pub(crate) fn is_inline_blob(item: &Item) -> bool {
-    item.root.form == rules::keeping::Form::Blob && item.bytes <= INLINE_MAX as u64
+    matches!(item.kind, ItemKind::Log | ItemKind::CachedResult) && item.bytes <= INLINE_MAX as u64
 }
 
 fn has_same_root(one: &NamedItem, other: &NamedItem) -> bool {

@@ -80,8 +80,10 @@ impl Inventory {
                 need.ended_unix_ms =
                     need.ended_unix_ms.max(witnessed.get(&group).copied().filter(|&end| end <= now).unwrap_or(0));
                 shared = Some(shared.map_or(need, |shared| shared.and(need)));
+                self.smaller.extend(job.smaller_bundles());
                 of_job(group, job, need).into_iter().for_each(|item| self.add(item, &owner, Some(id.member)));
             })?;
+            self.smaller.extend(record.smaller_code().filter(|_| shared.is_some()));
             for item in shared.into_iter().flat_map(|need| of_group(group, record, need)) {
                 self.add(item, &owner, Some(Member::Only));
             }

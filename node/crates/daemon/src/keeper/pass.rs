@@ -46,6 +46,7 @@ impl FileKeeper {
         let private = self.private.clone();
         let inventory = blocking(move || {
             let inventory = Inventory::read_copied(&context.store, now)?;
+            inventory.derive_lists(&context.blobs);
             private.forget_shells(inventory.private_ids(), &Default::default());
             Ok(inventory)
         });

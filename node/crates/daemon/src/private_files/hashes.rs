@@ -4,7 +4,7 @@
 //! a hash is withheld only from a user who has no claim to it. A user has a claim to the files of own jobs, to those that
 //! the user has sent to this node, and to those that this node has listed for the user. All of this is only in memory.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -35,8 +35,8 @@ const READS_MAX: usize = 8;
 pub struct PrivateHashes {
     context: Arc<Context>,
     replication: Arc<Replication>,
-    /// The groups whose manifests are known. It is held while records are read.
-    seen: tokio::sync::Mutex<HashSet<GroupId>>,
+    /// It is held while records are read.
+    following: tokio::sync::Mutex<()>,
     known: Mutex<KnownHashes>,
     /// While manifests are read, the time until which requests wait for that.
     reading: watch::Sender<Option<Instant>>,
@@ -102,7 +102,13 @@ impl KnownHashes {
 
 impl PrivateHashes {
     pub(crate) fn new(context: Arc<Context>, replication: Arc<Replication>) -> Self {
-        Self { context, replication, seen: Default::default(), known: Mutex::default(), reading: Default::default() }
+        Self {
+            context,
+            replication,
+            following: Default::default(),
+            known: Mutex::default(),
+            reading: Default::default(),
+        }
     }
 
     /// Adds a directory that no job has yet, such as that of a schedule.
@@ -118,33 +124,30 @@ impl PrivateHashes {
         // In a task, because a request that is dropped must not lose the changes that it has taken.
         let this = self.clone();
         let follow = spawn::task(async move {
-            let mut seen = this.seen.lock().await;
+            let _turn = this.following.lock().await;
             let changed = this.context.changes.take_jobs(JobFollower::PrivateFiles);
             let new = changed.map(|jobs| BTreeSet::from_iter(jobs.iter().map(|job| job.group)));
-            let new = new.map(|groups| Vec::from_iter(groups.into_iter().filter(|group| !seen.contains(group))));
-            if new.as_ref().is_some_and(Vec::is_empty) {
+            if new.as_ref().is_some_and(BTreeSet::is_empty) {
                 return Ok(());
             }
             let reader = this.clone();
             let read = blocking(move || reader.add_groups(new)).await;
-            seen.extend(read.inspect_err(|_| this.context.changes.forget_jobs(JobFollower::PrivateFiles))?);
-            Ok(())
+            read.inspect_err(|_| this.context.changes.forget_jobs(JobFollower::PrivateFiles))
         });
         follow.await.map_err(|_| NodeError::Closing)?
     }
 
-    /// Reads these groups, or all. Returns those that need not be read again. Blocks.
-    fn add_groups(&self, groups: Option<Vec<GroupId>>) -> Result<Vec<GroupId>, NodeError> {
-        let mut found = BTreeMap::new();
+    /// Reads these groups, or all. Blocks.
+    fn add_groups(&self, groups: Option<BTreeSet<GroupId>>) -> Result<(), NodeError> {
+        let mut found = Vec::new();
         let mut visit = |id: GroupId, group: &GroupRecord| {
             let Some(spec) = group.submitted.as_ref().map(|submitted| &submitted.spec) else { return Ok(()) };
-            let mut manifest = spec.bundle.map(|bundle| bundle.manifest);
+            let mut bundles = [spec.bundle, group.stored_code()];
             if spec.external_process.is_some() {
                 let job = self.context.job(JobId::only(id))?.unwrap_or_default();
-                let Some(end) = job.counted().and_then(|(_, attempt)| attempt.finished.as_ref()) else { return Ok(()) };
-                manifest = end.outputs.map(|outputs| outputs.manifest);
+                bundles = [&job, &*job.without_dropped()].map(|job| job.counted()?.1.finished.as_ref()?.outputs);
             }
-            found.insert(id, manifest.map(|manifest| (manifest, spec.user.clone())));
+            found.extend(bundles.into_iter().flatten().map(|bundle| (bundle.manifest, spec.user.clone())));
             Ok(())
         };
         match groups {
@@ -156,10 +159,10 @@ impl PrivateHashes {
             }
         }
         let mut known = lock(&self.known);
-        for (manifest, user) in found.values().flatten() {
-            known.add_manifest(*manifest, user);
+        for (manifest, user) in found {
+            known.add_manifest(manifest, &user);
         }
-        Ok(found.into_keys().collect())
+        Ok(())
     }
 
     /// Whether another user has any stored directory. If not, nothing is withheld from `user`, and no manifest is read.

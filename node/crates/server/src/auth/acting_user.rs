@@ -36,6 +36,7 @@ pub async fn user(caller: &Caller, named: &str) -> Result<String, ApiError> {
             return Err(ErrorBody::bad_input(message, "check FNODE_USER and FOUNDATIONS_USER").into());
         }
         _ if !named.is_empty() => return Ok(named.chars().filter(|c| !c.is_control()).collect()),
+        _ if let Some(rights) = current().filter(|it| it.via == "page") => return Ok(rights.names.user.clone()),
         Caller::Owner { uid } => *uid,
         _ => rustix::process::getuid().as_raw(),
     };

@@ -468,7 +468,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let own = job.filter(|_| matches!(id.member, Member::Index(_))).map(|job| &*job.marks);
     let kept = |marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept);
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
-    let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.intact_outputs());
+    let outputs = job.and_then(|job| job.without_dropped().counted()?.1.finished.as_ref()?.intact_outputs());
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
         settings_left_out: group.settings_left_out(),

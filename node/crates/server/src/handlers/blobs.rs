@@ -394,7 +394,8 @@ async fn kept(
     let left = match parse_attempt(attempt)? {
         None => results(node, &group, job.as_ref()).await?,
         Some(name) => {
-            let outputs = |job: &JobRecord| job.attempts[&by_name(job, name)?].finished.as_ref()?.outputs;
+            let outputs =
+                |job: &JobRecord| job.without_dropped().attempts[&by_name(job, name)?].finished.as_ref()?.outputs;
             let message = format!("job {id} has no stored files of an attempt {attempt}");
             let missing = ErrorBody::not_found(message, format!("see its attempts: fnode job show {id}"));
             Some(job.as_ref().and_then(outputs).ok_or(missing)?)

@@ -44,7 +44,7 @@ pub(crate) async fn stats(node: NodeHandle, state: crate::state::RouterState) ->
     sizes.uses.retain(|used| visible.allows(&used.project));
     let (_, names) = view(&node).await?;
     let silent = silent.into_iter().map(|node| names.of(node)).collect();
-    let mut newest_reused = crate::search::reused_jobs(&state.index).await?;
+    let mut newest_reused = crate::search::reused_jobs(state.part()).await?;
     let as_hit = |job: &api::cache::ReusedJob| HitRow {
         project: job.project.clone(),
         user: job.user.clone(),

@@ -11,7 +11,6 @@ use crate::auth::blocking::blocking;
 use crate::describe;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, ValidJson};
-use crate::http::openapi::document;
 use crate::lookup::view;
 use crate::reasons::add_reasons;
 use crate::state::RouterState;
@@ -35,10 +34,6 @@ const INVITE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 const DOCTOR_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of unfinished submissions in the status. `GET /jobs` returns all of them.
 const UNFINISHED_MAX: usize = 100;
-
-pub(crate) async fn openapi(api: Api) -> Json<serde_json::Value> {
-    Json(document(api.features.routes()))
-}
 
 pub(crate) async fn node(shared: RouterState) -> Json<NodeInfo> {
     Json(info(&shared.api))

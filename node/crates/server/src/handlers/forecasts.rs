@@ -8,7 +8,7 @@ use proto::GroupId;
 
 use crate::auth::guard::Caller;
 use crate::error::{ApiResult, ValidJson};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 use crate::submission::{checked_spec, shells};
 
 pub(crate) fn route() -> Route {

@@ -11,6 +11,7 @@ pub(crate) mod events;
 pub(crate) mod forecasts;
 pub(crate) mod jobs;
 pub(crate) mod journals;
+pub(crate) mod node_removal;
 pub(crate) mod nodes;
 pub(crate) mod overview;
 mod project_counts;

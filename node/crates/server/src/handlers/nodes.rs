@@ -9,14 +9,13 @@ use proto::model::gpus::drained_label;
 use proto::model::labels::user_labels;
 use rules::cluster::view::NodeView;
 
-use crate::Api;
 use crate::describe;
 use crate::done::{To, done};
-use crate::error::{ApiResult, Path, ValidJson, ValidQuery};
+use crate::error::{ApiResult, Path, ValidJson};
 use crate::lookup::{node_id, view};
 use api::Done;
-use api::error::{ErrorBody, ErrorCode};
-use api::node::{DrainRequest, LabelRequest, NodeStatus, Nodes, RemoveNodeQuery};
+use api::error::ErrorBody;
+use api::node::{DrainRequest, LabelRequest, NodeStatus, Nodes};
 use api::submit::check_label;
 
 /// Maximum number of labels of a node. Every message about the capacity of the node contains all of them.
@@ -35,35 +34,6 @@ pub(crate) async fn show(handle: NodeHandle, Path(node): Path<String>) -> ApiRes
     Ok(Json(node))
 }
 
-pub(crate) async fn remove(
-    Api { node: handle, features, .. }: Api,
-    Path(node): Path<String>,
-    ValidQuery(query): ValidQuery<RemoveNodeQuery>,
-) -> ApiResult<Done> {
-    let (view, names) = view(&handle).await?;
-    let id = crate::lookup::only_node_id(&view, &names, &node)?;
-    if id == view.me {
-        let hint = "remove it from another node, or stop it with: fnode shutdown";
-        return Err(ErrorBody::new(ErrorCode::Conflict, "a node cannot remove itself", hint).into());
-    }
-    if !query.force && view.nodes[&id].connected {
-        super::storage::hand_over(&handle, id, &names.name(id)).await?;
-    }
-    handle.membership().remove_member(id, query.keep_jobs).await?;
-    let stopped = if query.keep_jobs { Vec::new() } else { features.services.stop_from(&handle, id).await? };
-    let services: String = stopped.iter().map(|name| ["; service ", name.as_str(), " is stopped"].concat()).collect();
-    let paused = if query.keep_jobs { Vec::new() } else { crate::schedules::control::pause_from(&handle, id).await? };
-    let schedules: String = paused.iter().map(|name| ["; schedule ", name.as_str(), " is paused"].concat()).collect();
-    let jobs = if query.keep_jobs { "continue" } else { "are stopped" };
-    let text = format!(
-        "{} was removed permanently, and the cluster has a new secret; \
-         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{services}{schedules}{}",
-        names.name(id),
-        crate::webhooks::reminder(&handle).unwrap_or_default()
-    );
-    Ok(done("remove", To::Node(id), text))
-}
-
 pub(crate) async fn drain(
     handle: NodeHandle,
     Path(node): Path<String>,
@@ -72,6 +42,7 @@ pub(crate) async fn drain(
     let (view, names) = view(&handle).await?;
     let id = node_id(&view, &names, &node)?;
     let name = names.name(id);
+    crate::auth::rights::note_target(&name);
     if !request.gpus.is_empty() {
         let labels = with_drained_gpus(&view.nodes[&id], &name, &request)?;
         handle.write(Event::MemberLabelled { node: id, labels }).await?;
@@ -170,6 +141,7 @@ pub(crate) async fn label(
     let text = user_labels(&labels).iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
     handle.write(Event::MemberLabelled { node: id, labels }).await?;
     let name = names.name(id);
+    crate::auth::rights::note_target(&name);
     Ok(done(
         "label",
         To::Node(id),

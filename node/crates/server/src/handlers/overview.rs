@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::job::JobStatus;
-use api::overview::{ActiveJob, ActiveRank, Overview, WaitingJob};
+use api::overview::{ActiveJob, ActiveRank, JobBrief, Overview, WaitingJob};
 use axum::Json;
 use daemon::jobs::results::reported;
 use daemon::{NodeHandle, unix_ms};
@@ -59,9 +59,22 @@ pub(crate) async fn show(handle: NodeHandle) -> ApiResult<Overview> {
     }
     // The forecast and the counts include the jobs of closed projects.
     let visible = crate::auth::rights::visible();
-    overview.running.retain(|running| visible.allows(&running.job.project));
-    overview.waiting.retain(|waiting| visible.allows(&waiting.job.project));
+    let running = overview.running.iter_mut().filter(|it| !visible.allows(&it.job.project));
+    for (at, it) in running.enumerate() {
+        hide(&mut it.job, at);
+        (it.progress, it.fetching) = (None, None);
+    }
+    for (at, it) in overview.waiting.iter_mut().filter(|it| !visible.allows(&it.job.project)).enumerate() {
+        hide(&mut it.job, at);
+        (it.reason, it.help) = Default::default();
+    }
     Ok(Json(overview))
+}
+
+/// Leaves only what a job of a closed project takes from others.
+fn hide(job: &mut JobBrief, number: usize) {
+    (job.id, job.name) = (format!("closed-{number}"), "Closed project".to_owned());
+    (job.project, job.user) = Default::default();
 }
 
 async fn running_job(

@@ -16,7 +16,7 @@ use crate::state::RouterState;
 pub(super) async fn counts(shared: &RouterState, project: &str, submitted: u64) -> Result<ProjectCounts, ApiError> {
     let (found, experiments) = match submitted {
         0 => (None, 0),
-        _ => crate::search::jobs_and_experiments(&shared.index, project.to_owned()).await?,
+        _ => crate::search::jobs_and_experiments(shared.part(), project.to_owned()).await?,
     };
     let jobs = found.unwrap_or(submitted);
     let (node, project) = (shared.api.node.clone(), project.to_owned());

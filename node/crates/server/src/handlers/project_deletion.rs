@@ -16,9 +16,10 @@ use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::features::Features;
 use crate::state::RouterState;
 use crate::webhooks::WEBHOOKS;
-use crate::{mlflow, pipelines, schedules, versions, workspaces};
+use crate::{mlflow, pipelines, preview, schedules, versions, workspaces};
 
 /// Number of events that are written at a time.
 const BATCH: usize = 500;
@@ -29,12 +30,19 @@ pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path
     let summary = super::projects::find(node, &name).await?;
     let (handle, project) = (node.clone(), name.clone());
     blocking(move || versions::users::check_unused_elsewhere(&handle, &project)).await?;
+    let counts = super::project_counts::counts(&shared, &name, summary.jobs).await?;
+    let ended = [(counts.services, "service"), (counts.schedules, "schedule"), (counts.workspaces, "workspace")];
+    let stored = [(counts.jobs, "job"), (counts.datasets, "dataset"), (counts.models, "model")];
+    for (count, noun) in stored.into_iter().chain(ended).filter(|(count, _)| *count > 0) {
+        preview::effect(format!("it loses {}", preview::counted(count as usize, noun)));
+    }
+    preview::end()?;
     // These come first, because they would start further jobs.
     for (schedule, _) in SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
         let _ = schedules::control::remove(shared.api.node.clone(), Path(schedule)).await?;
     }
     for (service, _) in SERVICES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
-        shared.api.features.services.remove(shared.clone(), caller.clone(), service).await?;
+        shared.part::<Features>().services.remove(shared.clone(), caller.clone(), service).await?;
     }
     for stored in node.versions().workspaces()?.into_iter().filter(|it| it.workspace.project == name) {
         let _ = workspaces::remove(shared.api.node.clone(), Path(stored.name)).await?;

@@ -23,8 +23,8 @@ use crate::auth::rights::{self, Level};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, node_id, view};
-use crate::routes::Right::{Admin, Owner, Reader};
-use crate::routes::Route;
+use crate::route::Right::{Admin, Owner, Reader};
+use crate::route::Route;
 
 const KEPT_MAX: usize = 100;
 /// Maximum time for which the removal of a node waits for its handover, and the interval for looking.

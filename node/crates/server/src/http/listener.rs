@@ -28,8 +28,10 @@ use crate::auth::guard::{Caller, Guard};
 use crate::auth::local_caller::{caller, is_owner, local_caller};
 use crate::auth::rights::as_node;
 use crate::auth::sessions::Sessions;
+use crate::features::Features;
 use crate::http::gateway_access::GatewayAccess;
 use crate::page::Page;
+use crate::page::assets::WebFiles;
 use crate::page::tls::{Certificate, LabConfig, LabListener};
 use crate::people::audit::Audit;
 use crate::search::JobIndex;
@@ -220,7 +222,13 @@ impl ApiListener {
     }
 
     /// Serves requests until `closing` becomes true. Unfinished responses then have two more seconds.
-    pub async fn serve(self, api: Api, directory: Directory, closing: watch::Receiver<bool>) {
+    pub async fn serve(
+        self,
+        api: Api,
+        (features, web): (Features, WebFiles),
+        directory: Directory,
+        closing: watch::Receiver<bool>,
+    ) {
         let node = api.node.clone();
         let sessions = Arc::new(Sessions::open(self.home.dir().join("sessions.json"), &node.me().short()));
         let guard = Guard { sessions: sessions.clone(), token: self.token, addr: self.addr };
@@ -235,12 +243,12 @@ impl ApiListener {
         tasks.spawn(as_node(index.clone().drop_when_idle()));
         tasks.spawn(as_node(crate::page::tls::announce(node.clone(), page.lab.clone())));
         let users = Arc::new(self.sharing.users);
-        let (trials, audit) = (Default::default(), Audit::new(node.clone()));
+        let audit = Audit::new(node.clone());
         let access = GatewayAccess {
             node: node.clone(),
             users: users.clone(),
             audit: audit.clone(),
-            services: api.features.services,
+            services: features.services,
         };
         let gateway = access.config(self.sharing.gateway, self.gateway_tls);
         let serving = serving::Serving::start(node.clone(), directory, gateway);
@@ -248,16 +256,15 @@ impl ApiListener {
         if api.facts.is_new_cluster {
             as_node(crate::people::record_founder(&node, own_name())).await;
         }
-        let shared = RouterState {
-            api,
-            page,
-            index,
-            writers: crate::writers::WriterIndex::new(node.clone()),
-            audit: audit.clone(),
-            trials,
-            serving: serving.clone(),
-            closing: closing.clone(),
-        };
+        let mut parts = axum::http::Extensions::new();
+        parts.insert(features);
+        parts.insert(web);
+        parts.insert(page);
+        parts.insert(index);
+        parts.insert(audit.clone());
+        parts.insert(crate::writers::WriterIndex::new(node.clone()));
+        parts.insert(crate::sweeps::TrialCache::default());
+        let shared = RouterState { api, serving: serving.clone(), closing: closing.clone(), parts: Arc::new(parts) };
         let responder = Arc::new(Responder::new(guard, users.clone(), shared));
         tasks.spawn(as_node(responder.mlflow.clone().run()));
         let server = HttpServer { responder, node, users, connections: TaskTracker::new(), closing };

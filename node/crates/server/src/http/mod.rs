@@ -4,5 +4,4 @@
 pub(crate) mod access;
 pub(crate) mod gateway_access;
 pub(crate) mod listener;
-pub(crate) mod openapi;
 pub(crate) mod responder;

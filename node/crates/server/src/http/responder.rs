@@ -32,13 +32,16 @@ use crate::auth::rights;
 use crate::auth::rights::Rights;
 use crate::auth::sessions::Person;
 use crate::error::ApiError;
+use crate::features::Features;
 use crate::features::MlflowFeature;
 use crate::http::access::{Access, Found};
+use crate::page::Page;
 use crate::page::origins::ToolOwner;
 use crate::page::{assets, tool_login, tools};
-use crate::people::audit::Visit;
+use crate::people::audit::{Audit, Visit, note_done};
 use crate::repeats;
 use crate::routes::router;
+use crate::search::JobIndex;
 use crate::state::RouterState;
 use crate::workspaces::browser;
 use local::accounts::Users;
@@ -91,12 +94,12 @@ fn name_context(headers: &HeaderMap) -> Option<NameContext> {
 
 impl Responder {
     pub(crate) fn new(guard: Guard, users: Arc<Users>, shared: RouterState) -> Self {
-        let mlflow = (shared.api.features.mlflow)(shared.api.node.clone(), shared.index.clone());
+        let mlflow = (shared.part::<Features>().mlflow)(shared.api.node.clone(), shared.part::<JobIndex>().clone());
         Self {
             mlflow,
             guard,
             users,
-            access: Access::new(shared.api.node.clone(), shared.api.features.routes()),
+            access: Access::new(shared.api.node.clone(), crate::routes::all_routes(shared.part())),
             router: router(shared.clone()),
             shared,
         }
@@ -140,11 +143,15 @@ impl Responder {
     ) -> Result<Response, Infallible> {
         let headers = request.headers();
         let is_loopback = caller == Caller::Anonymous { is_tls: false };
-        if let Some(job) = self.shared.page.tools.find(headers).filter(|_| is_loopback) {
+        if let Some(job) = self.shared.part::<Arc<Page>>().tools.find(headers).filter(|_| is_loopback) {
             // The host name of a tool is its secret.
-            return Ok(rights::as_node(self.shared.page.tools.forward(&self.shared.api.node, job, request))
-                .await
-                .into_response());
+            return Ok(rights::as_node(self.shared.part::<Arc<Page>>().tools.forward(
+                &self.shared.api.node,
+                job,
+                request,
+            ))
+            .await
+            .into_response());
         }
         // A service worker would stay in the browser when another tool gets the port.
         if tool.is_some() && headers.contains_key("service-worker") {
@@ -160,7 +167,7 @@ impl Responder {
         let wants_gzip = encodings.contains("gzip") && headers.contains_key("sec-fetch-site");
         let has_tried = headers.contains_key("authorization") || !matches!(caller, Caller::Anonymous { .. });
         let action = format!("{} {}", request.method(), request.uri().path());
-        let mut visit = Visit::new(&self.shared.audit, &from, action, has_tried);
+        let mut visit = Visit::new(self.shared.part::<Arc<Audit>>(), &from, action, has_tried);
         let mut response = if self.mlflow.serves(request.uri().path()) {
             self.call_mlflow(caller, local, request, &mut visit).await
         } else {
@@ -193,7 +200,7 @@ impl Responder {
     /// The tool whose host name a request has, unless that name is a secret.
     fn named_tool(&self, caller: &Caller, headers: &HeaderMap) -> Option<ToolOwner> {
         match caller {
-            Caller::Anonymous { is_tls: true } => self.shared.page.lab.as_ref()?.tools.find(headers),
+            Caller::Anonymous { is_tls: true } => self.shared.part::<Arc<Page>>().lab.as_ref()?.tools.find(headers),
             Caller::Anonymous { is_tls: false } => browser::label(headers).map(ToolOwner::Workspace),
             _ => None,
         }
@@ -208,7 +215,8 @@ impl Responder {
                 (browser::admit_and_forward(shared, users, &label, is_tls, request).await, "workspaces".to_owned())
             }
         };
-        let screen = shared.page.lab.as_ref().filter(|_| is_tls).map(|lab| format!("{}/#/{screen}", lab.url));
+        let screen =
+            shared.part::<Arc<Page>>().lab.as_ref().filter(|_| is_tls).map(|lab| format!("{}/#/{screen}", lab.url));
         response.unwrap_or_else(|error| tool_login::refusal(&error, is_navigation, screen.as_deref()))
     }
 
@@ -324,7 +332,7 @@ impl Responder {
         let Some(found) = self.access.find(&head.method, &head.uri).await? else {
             return Ok(rights.policy.check_enabled(&rights.actor.user).map(|()| None)?);
         };
-        (visit.action, visit.is_change) = (found.action(), found.is_change());
+        (visit.action, visit.summary, visit.is_change) = (found.action(), found.summary, found.is_change());
         rights.note_target(found.target());
         rights::with_rights(rights.clone(), self.access.check(caller, rights, &found, &mut head.uri)).await?;
         if head.method != axum::http::Method::GET {
@@ -345,6 +353,11 @@ impl Responder {
         let names = name_context(&head.headers).unwrap_or_default();
         let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?.with_names(names));
         let found = self.authorize((&caller, &rights), &mut head, visit).await?;
+        let is_preview = head.headers.contains_key(api::http::PREVIEW_HEADER);
+        rights.noted().is_preview = is_preview;
+        if is_preview && !found.as_ref().is_some_and(|found| found.has_preview) {
+            return Err(ErrorBody::bad_input("this request has no preview", "leave out the header").into());
+        }
         if let Some(found) = &found {
             repeats::check(&found.action(), &found.target())?;
         }
@@ -362,6 +375,10 @@ impl Responder {
             true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,
             false => response.await,
         };
+        response = crate::preview::response(&rights, response);
+        if visit.is_change {
+            response = note_done(&rights, response).await;
+        }
         let notes: Vec<String> = rights.noted().names.iter().take(NOTES_MAX).cloned().collect();
         if !notes.is_empty()
             && response.status().is_success()

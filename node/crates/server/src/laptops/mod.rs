@@ -18,8 +18,8 @@ use axum::http::Method as M;
 use proto::model::codec::BODY_MAX;
 use serde_json::Value;
 
-use crate::routes::Right::{AnyUser, JobUser, Reader};
-use crate::routes::Route;
+use crate::route::Right::{AnyUser, JobUser, Reader};
+use crate::route::Route;
 
 /// Maximum size of a request with the configuration files of a project.
 const PLAN_MAX: usize = 16 << 20;

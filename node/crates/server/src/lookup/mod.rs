@@ -105,8 +105,9 @@ async fn stored_records(node: &NodeHandle, id: JobId) -> Result<(GroupRecord, Op
     let records = blocking(move || Ok::<_, daemon::NodeError>((handle.group(id.group)?, handle.job(id)?)));
     let is_deleted = |job: &Option<JobRecord>| job.as_ref().is_some_and(|job| job.marks.deleted);
     match records.await? {
-        (Some(mut group), job) if group.submitted.is_some() && !group.marks.deleted && !is_deleted(&job) => {
+        (Some(group), job) if group.submitted.is_some() && !group.marks.deleted && !is_deleted(&job) => {
             group.submitted.iter().try_for_each(|it| rights::require(&it.spec.project, Level::Read))?;
+            let mut group = group.without_dropped();
             rights::foreign::hide_bundle(&mut group);
             Ok((group, job))
         }

@@ -14,7 +14,7 @@ use proto::{GroupId, JobId, Member};
 
 use super::names::resolve;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 
 /// All rounds, if `id` is a sweep. Otherwise only `id`, with the record of its group.
 pub(crate) fn rounds(node: &NodeHandle, id: JobId) -> Result<Vec<(JobId, GroupRecord)>, NodeError> {

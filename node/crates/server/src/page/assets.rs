@@ -19,8 +19,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use local::EmbeddedFiles;
 
-use crate::Api;
 use crate::error::{ApiError, Path};
+use crate::state::RouterState;
 
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
     media-src 'self'; frame-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'self'; \
@@ -56,21 +56,24 @@ impl WebFiles {
     }
 }
 
-pub(crate) async fn index(api: Api) -> Result<Response, ApiError> {
-    let web = &api.facts.web;
+pub(crate) async fn index(shared: RouterState) -> Result<Response, ApiError> {
+    let web: &WebFiles = shared.part();
     let html =
         String::from_utf8_lossy(&read(web, "index.html")?).replace("/ui/VERSION/", &format!("/ui/{}/", web.version()));
     Ok(([(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, PAGE_POLICY)], html).into_response())
 }
 
-pub(crate) async fn file(api: Api, Path((version, name)): Path<(String, String)>) -> Result<Response, ApiError> {
+pub(crate) async fn file(
+    shared: RouterState,
+    Path((version, name)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
     let media_type = match name.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
-    let web = &api.facts.web;
+    let web: &WebFiles = shared.part();
     let caching =
         if DIRECTORY.is_none() && version == web.version() { "max-age=31536000, immutable" } else { "no-store" };
     Ok(([(CONTENT_TYPE, media_type), (CACHE_CONTROL, caching)], read(web, &name)?).into_response())

@@ -1,5 +1,6 @@
 //! Handlers that create links to the page, and that begin and end the sessions of browsers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::Done;
@@ -10,6 +11,7 @@ use axum::http::header::SET_COOKIE;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 
+use crate::Api;
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -17,14 +19,17 @@ use crate::auth::rights::{Level, Rights};
 use crate::auth::sessions::{Person, Purpose, SESSION_LIFETIME};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, OptionalJson, ValidJson, ValidQuery};
-use crate::state::RouterState;
+use crate::page::Page;
+use crate::search::JobIndex;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
 const INVITATION_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 const TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 pub(crate) async fn link(
-    RouterState { api, page, index, .. }: RouterState,
+    api: Api,
+    page: Arc<Page>,
+    index: JobIndex,
     caller: Caller,
     session: Option<Extension<Person>>,
     OptionalJson(request): OptionalJson<LinkRequest>,
@@ -62,7 +67,8 @@ pub(crate) async fn link(
 }
 
 pub(crate) async fn log_in(
-    RouterState { api, page, .. }: RouterState,
+    api: Api,
+    page: Arc<Page>,
     caller: Caller,
     ValidJson(request): ValidJson<LoginRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
@@ -82,8 +88,10 @@ pub(crate) async fn log_in(
 }
 
 pub(crate) async fn show(
-    RouterState { api, page, index, .. }: RouterState,
-    rights: std::sync::Arc<Rights>,
+    api: Api,
+    page: Arc<Page>,
+    index: JobIndex,
+    rights: Arc<Rights>,
     session: Option<Extension<Person>>,
 ) -> ApiResult<SessionInfo> {
     let Some(Extension(Person { user, role, .. })) = session else {
@@ -96,13 +104,14 @@ pub(crate) async fn show(
     Ok(Json(SessionInfo { user, role, is_admin: rights.is_admin(), node, cluster, lab_url }))
 }
 
-pub(crate) async fn log_out(RouterState { api, page, .. }: RouterState, headers: HeaderMap) -> ApiResult<Done> {
+pub(crate) async fn log_out(api: Api, page: Arc<Page>, headers: HeaderMap) -> ApiResult<Done> {
     blocking(move || page.sessions.log_out(&headers)).await?;
     Ok(done("remove", To::Node(api.node.me()), "you are logged out"))
 }
 
 pub(crate) async fn end_all(
-    RouterState { api, page, .. }: RouterState,
+    api: Api,
+    page: Arc<Page>,
     ValidQuery(query): ValidQuery<EndSessionsQuery>,
 ) -> ApiResult<Done> {
     if query.user.is_empty() != query.all {

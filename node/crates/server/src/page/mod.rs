@@ -25,6 +25,8 @@ pub(crate) struct Page {
     pub(crate) lab: Option<tls::LabAddress>,
 }
 
+crate::state::handler_argument!(std::sync::Arc<Page>);
+
 impl Page {
     /// The origin of a tool, if the request with these headers comes from the page for the lab.
     pub(crate) fn lab_origin(

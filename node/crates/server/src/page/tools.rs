@@ -26,11 +26,13 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::origins::ToolOwner;
 use super::tool_login::{self, CODE_LIFETIME, LOGIN_PREFIX, LoginState, ToolLogin};
+use crate::Api;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::sessions::{Person, Purpose, new_secret};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::job_id;
+use crate::page::Page;
 use crate::state::RouterState;
 use crate::submission;
 use local::accounts::Users;
@@ -138,7 +140,8 @@ impl Tools {
 }
 
 pub(crate) async fn link(
-    RouterState { api, page, .. }: RouterState,
+    api: Api,
+    page: Arc<Page>,
     session: Option<Extension<Person>>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -171,7 +174,8 @@ pub(crate) async fn admit_and_forward(
     tool_login::check_site(request.method(), request.headers(), true)?;
     let (node, unknown) = (&shared.api.node, || tool_login::not_logged_in("open the tool from the web UI"));
     let purposes = (Purpose::ToolCode(job.group), Purpose::Tool(job.group));
-    let login = ToolLogin { sessions: shared.page.sessions.clone(), id: job.group, purposes, is_tls: true };
+    let login =
+        ToolLogin { sessions: shared.part::<Arc<Page>>().sessions.clone(), id: job.group, purposes, is_tls: true };
     let person = match login.admit(&mut request).await? {
         LoginState::LoggedIn(response) => return Ok(response),
         LoginState::Known(person) => person,
@@ -179,7 +183,7 @@ pub(crate) async fn admit_and_forward(
     };
     let spec = node.group(job.group)?.and_then(|group| group.submitted).ok_or_else(unknown)?.spec;
     tool_login::check_person(node, users, (&spec.project, &spec), person).await?;
-    shared.page.tools.forward(node, job, request).await
+    shared.part::<Arc<Page>>().tools.forward(node, job, request).await
 }
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.

@@ -25,6 +25,7 @@ pub(crate) async fn put(
             ErrorBody::bad_input("the route does not start with /", "use the address of the page after #").into()
         );
     }
+    VIEWS.check_new(&node, &name)?;
     VIEWS.put(&node, &name, &view).await
 }
 

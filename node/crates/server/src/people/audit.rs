@@ -7,9 +7,11 @@ use std::cmp::Reverse;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use api::Done;
 use api::error::ErrorBody;
 use api::people::{AuditEntry, AuditPage, AuditQuery};
 use axum::Json;
+use axum::body::HttpBody as _;
 use axum::response::Response;
 use daemon::spawn::lock;
 use daemon::{NodeError, NodeHandle, unix_ms};
@@ -20,10 +22,10 @@ use proto::{Collection, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::Api;
 use crate::auth::blocking::blocking;
 use crate::auth::rights::{Level, Rights};
 use crate::error::{ApiResult, RefusalReason, ValidQuery};
-use crate::state::RouterState;
 
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 /// A page is full at this size. The last page is written again when entries are added, so it is small.
@@ -90,14 +92,16 @@ pub(crate) struct Audit {
     last_pages: tokio::sync::Mutex<[Option<StoredPage>; 4]>,
 }
 
+crate::state::handler_argument!(Arc<Audit>);
+
 /// Adds an entry to a list whose length is limited. It loses details if the list is long, but it is always counted.
 fn add(list: &mut Vec<AuditEntry>, mut entry: AuditEntry, detailed_max: usize) {
     if list.len() >= detailed_max {
-        (entry.target, entry.via) = (String::new(), String::new());
+        (entry.target, entry.via, entry.what) = Default::default();
         entry.refusal = if entry.refusal.is_empty() { String::new() } else { "refused".to_owned() };
     }
-    fn key(it: &AuditEntry) -> ([&String; 7], u16) {
-        ([&it.target, &it.action, &it.user, &it.via, &it.from, &it.project, &it.refusal], it.status)
+    fn key(it: &AuditEntry) -> ([&String; 8], u16) {
+        ([&it.target, &it.what, &it.action, &it.user, &it.via, &it.from, &it.project, &it.refusal], it.status)
     }
     if list.len() >= 2 * detailed_max && !list.iter().any(|known| key(known) == key(&entry)) {
         let AuditEntry { unix_ms, node, refusal, count, .. } = entry;
@@ -188,6 +192,21 @@ impl Audit {
     }
 }
 
+/// Notes the sentence of a response that is a [`Done`].
+pub(crate) async fn note_done(rights: &Rights, response: Response) -> Response {
+    if !response.status().is_success() || response.body().size_hint().exact().is_none_or(|len| len > PAGE_BYTES as u64)
+    {
+        return response;
+    }
+    let (head, body) = response.into_parts();
+    // A body with a known length is in memory.
+    let bytes = axum::body::to_bytes(body, PAGE_BYTES).await.unwrap_or_default();
+    if let Ok(Done { action, done, .. }) = serde_json::from_slice(&bytes) {
+        rights.noted().done = format!("{action}: {done}");
+    }
+    Response::from_parts(head, bytes.into())
+}
+
 /// A request that is being handled. It is recorded when this is dropped, so a client cannot avoid that by leaving.
 pub(crate) struct Visit<'a> {
     audit: &'a Audit,
@@ -195,6 +214,8 @@ pub(crate) struct Visit<'a> {
     /// `None` until the caller is known.
     pub(crate) rights: Option<Arc<Rights>>,
     pub(crate) action: String,
+    /// What its route does, in words.
+    pub(crate) summary: &'static str,
     /// Whether the request is recorded even if it is not refused.
     pub(crate) is_change: bool,
     /// Whether the refusal of an unknown caller is recorded. Browsers and clients begin with a request without a secret.
@@ -205,7 +226,17 @@ pub(crate) struct Visit<'a> {
 
 impl<'a> Visit<'a> {
     pub(crate) fn new(audit: &'a Audit, from: &'a str, action: String, has_tried: bool) -> Self {
-        Self { audit, from, rights: None, action, is_change: false, has_tried, status: 0, refusal: String::new() }
+        Self {
+            audit,
+            from,
+            rights: None,
+            action,
+            summary: "",
+            is_change: false,
+            has_tried,
+            status: 0,
+            refusal: String::new(),
+        }
     }
 
     pub(crate) fn end(mut self, response: &Response) {
@@ -217,6 +248,9 @@ impl<'a> Visit<'a> {
     fn is_recorded(&self) -> bool {
         let is_refused = !self.refusal.is_empty();
         match &self.rights {
+            Some(rights) if rights.noted().is_preview => false,
+            // Every client tries this shortcut first, and sends its files if it is refused.
+            Some(_) if is_refused && self.action.ends_with("/imports") => false,
             Some(rights) if rights.noted().is_session => true,
             Some(rights) if rights.noted().is_lever => true,
             Some(rights) => {
@@ -243,7 +277,14 @@ impl Drop for Visit<'_> {
         };
         let rights = self.rights.as_deref();
         let noted = rights.map(|rights| rights.noted().clone()).unwrap_or_default();
+        let mut what = [self.summary, &noted.target].join(": ").trim_matches([':', ' ']).to_owned();
+        if !noted.done.is_empty() {
+            what.clone_from(&noted.done);
+        } else if self.status < 400 {
+            what.extend(noted.effects.iter().map(|effect| format!("; {effect}")));
+        }
         self.audit.record(AuditEntry {
+            what: if self.summary.is_empty() { String::new() } else { short(&what) },
             unix_ms: unix_ms(),
             user: short(rights.map_or("", |rights| &rights.actor.user)),
             via: short(rights.map_or("", |rights| &rights.via)),
@@ -260,7 +301,8 @@ impl Drop for Visit<'_> {
 }
 
 pub(crate) async fn list(
-    RouterState { api, audit, .. }: RouterState,
+    api: Api,
+    audit: Arc<Audit>,
     rights: Arc<Rights>,
     ValidQuery(query): ValidQuery<AuditQuery>,
 ) -> ApiResult<AuditPage> {
@@ -301,7 +343,7 @@ fn matches(query: &AuditQuery, entry: &AuditEntry, now: u64) -> bool {
     fits(&query.user, &entry.user)
         && fits(&query.project, &entry.project)
         && fits(&query.node, &entry.node)
-        && (entry.action.contains(&query.action) || entry.target.contains(&query.action))
+        && [&entry.action, &entry.target, &entry.what].iter().any(|text| text.contains(&query.action))
         && !(query.refused && entry.refusal.is_empty())
         && (query.within_s == 0 || now.saturating_sub(entry.unix_ms) / 1_000 < query.within_s)
         && (query.before_unix_ms == 0 || entry.unix_ms < query.before_unix_ms)

@@ -21,7 +21,7 @@ use crate::auth::rights::{Rights, note_lever, visible};
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::{check_project, check_user, node_id, view};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 
 const BOOKINGS_MAX: usize = 500;
 /// A start that is at most this late means now. The clock of the client may differ.

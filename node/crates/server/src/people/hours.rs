@@ -11,7 +11,7 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use futures::StreamExt as _;
 use proto::JobId;
 use proto::history::record::{GroupRecord, JobRecord};
-use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, saved_hours, week_of};
+use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, lost_unix_ms, saved_hours, week_of};
 use store::{GroupFilter, Parts};
 use tokio::time::{Instant, timeout_at};
 
@@ -49,7 +49,9 @@ pub(crate) async fn show(node: NodeHandle, ValidQuery(query): ValidQuery<UsageQu
     let add = move |sums: &mut Sums, group: &GroupRecord, job: &JobRecord| {
         let Some(spec) = group.submitted.as_ref().map(|submitted| &submitted.spec) else { return };
         let name = |is_wanted: bool, name: &str| if is_wanted { name.to_owned() } else { String::new() };
-        let used = job.attempts.values().flat_map(|it| hours_by_week(&group.spec_during(spec, it), it, since, now));
+        let used = job.attempts.iter().flat_map(|(key, it)| {
+            hours_by_week(&group.spec_during(spec, it), (it, lost_unix_ms(group, job, *key)), since, now)
+        });
         for (week, hours) in used.chain(saved_hours(spec, job).filter(|(week, _)| *week >= since)) {
             let key = (by_week.then_some(week), name(by_user, &spec.user), name(by_project, &spec.project));
             sums.entry(key).or_default().add(hours);

@@ -15,7 +15,7 @@ use proto::people::{Key, QueueSettings};
 use super::{Edit, set};
 use crate::auth::rights::{Rights, note_lever};
 use crate::error::{ApiResult, ValidJson};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 
 #[rustfmt::skip]
 pub(crate) fn routes() -> Vec<Route> {

@@ -13,12 +13,13 @@ use proto::people::{AccessError, Actor, Key, TOKEN_PREFIX, Token, token_hash};
 
 use super::users::is_added;
 use super::{Edit, check_count, check_text, delete_ended, set, unset};
-use crate::Api;
 use crate::auth::blocking::blocking;
 use crate::auth::rights::tokens::{id_of, token_of};
 use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::features::Features;
 use crate::features::ServicesFeature;
+use crate::preview;
 
 const DAY_S: u64 = 24 * 3_600;
 const TTL_DEFAULT_S: u64 = 90 * DAY_S;
@@ -60,6 +61,14 @@ pub(crate) async fn create(
         edit.rights.policy.tokens.iter().partition(|(_, known)| token.created_unix_ms < known.expires_unix_ms);
     check_count(valid.iter().filter(|(_, known)| known.user == token.user).count(), PER_USER_MAX, "tokens of a user")?;
     check_count(valid.len(), TOKENS_MAX, "tokens")?;
+    let is_admin = edit.rights.policy.check_admin(&proto::people::Actor::user(&token.user)).is_ok();
+    let reach = match &token.project {
+        Some(project) => format!("only project {project}"),
+        None if is_admin => "all projects, also closed ones, because that user is an admin".to_owned(),
+        None => "all projects of that user".to_owned(),
+    };
+    preview::effect(format!("whoever has the token acts as {}, and sees {reach}", token.user));
+    preview::end()?;
     let secret = format!("{TOKEN_PREFIX}{}", proto::ContentId(rand::random()));
     let hash = token_hash(&secret);
     let expired = expired.into_iter().map(|(hash, known)| (Key::Token(hash), known.expires_unix_ms));
@@ -120,7 +129,8 @@ fn check_manages_tokens(actor: &Actor) -> Result<(), AccessError> {
 }
 
 pub(crate) async fn revoke(
-    Api { node, features, .. }: Api,
+    node: NodeHandle,
+    features: Features,
     rights: Arc<Rights>,
     Path(id): Path<String>,
 ) -> ApiResult<Done> {
@@ -132,9 +142,12 @@ pub(crate) async fn revoke(
         return Err(ErrorBody::not_found("you have no token with this id", "see fnode token list").into());
     };
     rights.note_project(token.project.as_deref().unwrap_or_default());
-    let mut done = edit.finish(vec![event], "remove", format!("token {id} of {} was revoked", token.user)).await?;
     let unknown = |_| "; what was made with it cannot be listed now".to_owned();
-    done.0.done += &made_with(&node, features.services, id).await.unwrap_or_else(unknown);
+    let made = made_with(&node, features.services, id.clone()).await.unwrap_or_else(unknown);
+    made.split("; ").skip(1).for_each(|effect| preview::effect(effect.to_owned()));
+    preview::end()?;
+    let mut done = edit.finish(vec![event], "remove", format!("token {id} of {} was revoked", token.user)).await?;
+    done.0.done += &made;
     Ok(done)
 }
 

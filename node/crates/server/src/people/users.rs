@@ -16,6 +16,7 @@ use super::usage::AllUsage;
 use super::{Edit, check_count, check_name, check_text, set, unset};
 use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::preview;
 
 const USERS_MAX: usize = 5_000;
 
@@ -100,7 +101,7 @@ pub(crate) async fn change(
     ValidJson(change): ValidJson<UserChange>,
 ) -> ApiResult<Done> {
     let edit = Edit::as_admin(&node, &rights).await?;
-    if !is_added(&edit.rights.policy, &name) {
+    if !is_added(&edit.rights.policy, &name) && crate::lookup::check_user(&node, &name).is_err() {
         let hint = "add the user with these settings: fnode user add";
         return Err(ErrorBody::not_found(format!("there is no user {name:?}"), hint).into());
     }
@@ -147,6 +148,22 @@ fn check_not_last_admin(policy: &Policy, name: &str) -> Result<(), ErrorBody> {
     Err(ErrorBody::new(ErrorCode::Conflict, format!("{name} is the only admin"), hint))
 }
 
+/// Notes the work of a user that goes on without that user.
+fn note_remaining_work(node: &NodeHandle, user: &str) -> Result<(), daemon::NodeError> {
+    let filter = store::GroupFilter { user: Some(user.to_owned()), unfinished: true, ..store::GroupFilter::default() };
+    let name = |(id, group): (proto::GroupId, proto::history::record::GroupRecord)| {
+        group.submitted.map(|it| it.spec.name.clone()).filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string())
+    };
+    let jobs: Vec<String> = node.all_groups(filter).map(|found| found.map(name)).collect::<Result<_, _>>()?;
+    let services = rules::service::SERVICES.all(node)?.into_iter().filter(|(_, it)| it.user == user && !it.stopped);
+    let schedules = rules::schedule::SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.user == user && !it.paused);
+    let verbs = ["of this user is not stopped", "of this user are not stopped"];
+    preview::effect_on(&jobs, "job", verbs);
+    preview::effect_on(&Vec::from_iter(services.map(|(name, _)| name)), "service", verbs);
+    preview::effect_on(&Vec::from_iter(schedules.map(|(name, _)| name)), "schedule", verbs);
+    Ok(())
+}
+
 pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Path<String>) -> ApiResult<Done> {
     let edit = Edit::as_admin(&node, &rights).await?;
     let policy = edit.rights.policy.clone();
@@ -154,6 +171,10 @@ pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Pa
     let tokens = policy.tokens.iter().filter(|(_, token)| token.user == name);
     let mut events: Vec<_> = tokens.map(|(hash, _)| unset(Key::Token(hash))).collect();
     let projects = policy.members.iter().filter(|(_, members)| members.contains_key(&name));
+    preview::effect(format!("{name} loses {}, and all secrets", preview::counted(events.len(), "token")));
+    let names = Vec::from_iter(projects.clone().map(|(project, _)| project.clone()));
+    preview::effect_on(&names, "project", ["loses this member", "lose this member"]);
+    note_remaining_work(&node, &name)?;
     events.extend(projects.map(|(project, _)| unset(Key::Member { project, user: &name })));
     if policy.founder.as_ref() == Some(&name) {
         events.push(unset(Key::Founder(&node.cluster().0.to_string())));
@@ -162,6 +183,7 @@ pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Pa
     if events.is_empty() {
         return Err(unknown(&name));
     }
+    preview::end()?;
     node.private().remove_secrets(|key| key.owner == SecretOwner::User(name.clone())).await?;
     edit.finish(events, "remove", format!("user {name} was removed, with all tokens, secrets and memberships")).await
 }

@@ -73,7 +73,8 @@ fn in_detail(node: &NodeHandle, mut step: StepInfo) -> Result<StepInfo, NodeErro
         && let Some((JobId { member: proto::Member::Index(number), .. }, params)) =
             proto::sweep::history::best_trial(&node.sweeps().stored(), id, &sweep)?
     {
-        step.reason = format!("trial {number} is the best: {params:.80}");
+        let later = if step.reason.is_empty() { String::new() } else { format!("; {}", step.reason) };
+        step.reason = format!("trial {number} is the best: {params:.80}{later}");
         let failed = step.job.as_ref().and_then(|job| job.array).map_or(0, |counts| counts.failed);
         step.reason.extend((failed > 0).then(|| format!("; {failed} failed, see fnode sweep trials")));
     }

@@ -2,6 +2,7 @@
 //! `describe.rs` shows them. `proto::pipeline` has the rules.
 
 pub(crate) mod describe;
+pub(crate) mod pending;
 mod saved;
 pub(crate) mod submit;
 

@@ -20,6 +20,7 @@ use proto::version::{from_text, inputs, to_text};
 use proto::{DOCUMENT_MAX, GroupId, GroupSpec, JobId, JobOrigin, Member};
 
 use super::describe::details;
+use super::pending;
 use super::saved::SavedRequest;
 use super::{all, stops};
 use crate::auth::acting_user::user;
@@ -440,8 +441,18 @@ impl Launch {
         let id = stored.id;
         let task = spawn::task(crate::auth::rights::as_node(async move {
             let _turn = turn;
+            pending::begin(
+                &handle,
+                id,
+                jobs.iter().filter_map(|(step, spec)| Some((step.job?, spec.clone()))).collect(),
+            )
+            .await?;
             handle.write_all(events).await?;
-            submit_all(&handle, &jobs).await.map_err(|ApiError(mut error)| {
+            let submitted = submit_all(&handle, &jobs).await;
+            if !submitted.as_ref().is_err_and(|ApiError(error)| error.code == ErrorCode::ShuttingDown) {
+                pending::end(&handle, id);
+            }
+            submitted.map_err(|ApiError(mut error)| {
                 error.hint = format!("{}; then submit the other steps with: fnode pipeline retry {id}", error.hint);
                 ApiError(error)
             })

@@ -22,8 +22,8 @@ use crate::auth::rights;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
-use crate::routes::Right::{Admin, Owner, Reader};
-use crate::routes::Route;
+use crate::route::Right::{Admin, Owner, Reader};
+use crate::route::Route;
 use crate::turns;
 
 const POOLS_MAX: usize = 100;

@@ -17,7 +17,7 @@ use crate::auth::guard::Caller;
 use crate::auth::rights::{self, Level};
 use crate::error::{ApiResult, ValidJson};
 use crate::lookup::{job_records, no_job};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 use crate::writers::WriterIndex;
 
 /// Maximum size of a reason, in bytes.

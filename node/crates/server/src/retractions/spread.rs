@@ -8,6 +8,7 @@ use api::retraction::{SpoiledJob, SpoiledWork};
 use daemon::{NodeError, NodeHandle};
 use proto::experiment::marks::Retraction;
 use proto::experiment::used::{UsedFiles, used};
+use proto::history::record::JobRecord;
 use proto::model::blob::FileKind;
 use proto::results::is_same_file;
 use proto::version::AssetKind;
@@ -36,6 +37,7 @@ struct ExaminedJob {
     has_ended: bool,
     used: Option<UsedFiles>,
     origin: Option<JobId>,
+    resumed: Option<JobId>,
     retraction: Option<Retraction>,
 }
 
@@ -136,6 +138,7 @@ fn all_jobs(node: &NodeHandle) -> Result<Vec<ExaminedJob>, NodeError> {
                 has_ended: job.outcome.is_some(),
                 used: UsedFiles::of(&job),
                 origin: proto::reuse::origin(&job).map(|(origin, _)| origin),
+                resumed: group.resumed_job(),
                 retraction: group.retraction(&job),
             }));
         }
@@ -201,7 +204,7 @@ impl FaultSpread<'_> {
             return Ok(Some(cause(format!("read {} {}@{}", link.kind, bare_name(&link.name), link.label), true)));
         }
         let earlier = job.spec.options.continues.iter().flatten().map(|&group| JobId { group, member: job.id.member });
-        let mut earlier = earlier.chain(job.spec.options.resume.as_ref().map(|resume| resume.job));
+        let mut earlier = earlier.chain(job.resumed);
         let text = of_files
             .or_else(|| job.origin.filter(|&origin| self.has(origin)).map(|origin| format!("reused job {origin}")))
             .or_else(|| earlier.find(|&earlier| self.has(earlier)).map(|earlier| format!("resumed job {earlier}")))
@@ -343,7 +346,7 @@ impl FaultSpread<'_> {
             self.versions.insert(content);
         }
         let group = self.node.group(id.group)?.unwrap_or_default();
-        let stored = StoredFiles::of(self.node, *id, &group, self.node.job(*id)?).await?;
+        let stored = StoredFiles::of(self.node, *id, &group, self.node.job(*id)?.map(JobRecord::with_dropped)).await?;
         match stored.own_list(self.node).await {
             Ok(list) => {
                 for file in list.own().files {

@@ -24,7 +24,7 @@ use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::documents::check_room;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
-use crate::turns;
+use crate::{preview, turns};
 
 pub(crate) async fn add(
     node: NodeHandle,
@@ -78,6 +78,12 @@ pub(crate) async fn change(
 ) -> ApiResult<ScheduleDetails> {
     let before = own(&node, &name).await?;
     let old_work = Work::read(&node, &before.schedule).await?;
+    if let Some(changes) = settings.job_changes.take() {
+        old_work.iter().for_each(|work| work.fill(&mut settings));
+        let no_job =
+            || conflict(format!("schedule {name} runs no single job now"), "change it with fnode schedule edit");
+        settings.job = Some(changes.applied_to(settings.job.as_ref().ok_or_else(no_job)?)?);
+    }
     let only_pauses = settings == ScheduleSettings { paused: Some(true), ..ScheduleSettings::default() };
     // Whoever resumes a schedule of a removed node or an ended token answers for its work from now on. So does a caller
     // with fewer rights than the work who does more than to pause it.
@@ -94,10 +100,14 @@ pub(crate) async fn change(
     if old.schedule.id != before.schedule.id {
         return Err(conflict(format!("schedule {name} was removed meanwhile"), "try again"));
     }
+    let unchanged = old.clone();
     let (mut stored, rows) = blocking(move || changed(&handle, old, &settings)).await?;
     if let Some(work) = &work {
         (stored.schedule.user, stored.schedule.project) = work.owner();
     }
+    note_effects(&unchanged, &stored);
+    work.iter().zip(&old_work).for_each(|(work, old)| work.note_effects(old));
+    preview::end()?;
     save(&node, &stored, work.as_ref(), rows).await?;
     drop(editing);
     let warning = match work {
@@ -105,6 +115,20 @@ pub(crate) async fn change(
         None => String::new(),
     };
     describe::details(&node, stored, warning).await.map(Json)
+}
+
+fn note_effects(old: &StoredSchedule, new: &StoredSchedule) {
+    let next =
+        |it: &StoredSchedule| it.schedule.ticks_after(&it.timetable, unix_ms()).next().filter(|_| !it.schedule.paused);
+    let times = |it: &StoredSchedule| (it.schedule.pattern.clone(), it.schedule.timezone.clone(), it.schedule.paused);
+    if times(old) != times(new) || next(old) != next(new) {
+        preview::effect(next(new).map_or("it starts no further run".to_owned(), |tick| {
+            format!("its next run is at {} in {}", new.timetable.local(tick), new.schedule.timezone)
+        }));
+    }
+    if old.schedule.user != new.schedule.user {
+        preview::effect(format!("it passes from {} to {}", old.schedule.user, new.schedule.user));
+    }
 }
 
 /// The changed schedule, and the events that list the ticks of a pause. Blocks.
@@ -181,7 +205,7 @@ pub(crate) async fn run(
     let _running = turns::here("manual runs").await;
     let (stored, handle) = (own(&node, &name).await?, node.clone());
     let (runs, mut stored) = blocking(move || Ok::<_, NodeError>((stored.runs(&handle, &[])?, stored))).await?;
-    let tick = request.tick.map(|text| past_tick(&stored.timetable, &text)).transpose()?;
+    let tick = request.tick.map(|text| past_tick(&stored, &text)).transpose()?;
     let start =
         stored.schedule.start_manually(&stored.history, unix_ms(), tick, |run| runs.state(run)).map_err(|verdict| {
             let message = format!("schedule {name} starts no run now: {}", describe::reason(&stored, &verdict));
@@ -192,16 +216,22 @@ pub(crate) async fn run(
     blocking(move || describe::tick(&node, &stored, &start.row)).await.map(Json)
 }
 
-fn past_tick(timetable: &proto::schedule::Timetable, text: &str) -> Result<u64, ApiError> {
+/// A tick of the present pattern, or one that the history lists.
+fn past_tick(StoredSchedule { timetable, history, .. }: &StoredSchedule, text: &str) -> Result<u64, ApiError> {
     let span =
         api::text::moment::WallClock::new(timetable.zone())?.span(text, unix_ms(), api::text::moment::Tense::Past);
     let span = span.map_err(|why| ErrorBody::bad_input(format!("{text:?}: {why}"), "give the time of a tick"))?;
-    Ok(timetable.find_tick(text, span.range, unix_ms())?)
+    let listed =
+        Vec::from_iter(history.rows().into_iter().map(|row| row.unix_ms).filter(|tick| span.range.contains(tick)));
+    let of_history = |error| if let [tick] = listed[..] { Ok(tick) } else { Err(error) };
+    Ok(timetable.find_tick(text, span.range, unix_ms()).or_else(of_history)?)
 }
 
 pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {
     let _editing = turns::take(&node, SCHEDULES.name()).await?;
     let stored = own(&node, &name).await?;
+    preview::effect("it starts no further run; its jobs stay, and those that run continue".to_owned());
+    preview::end()?;
     let mut events = vec![SCHEDULES.delete(&name), CLAIMS.of(&name).delete(stored.schedule.id)];
     events.extend(claims::dismiss(&node, &stored)?);
     events.extend(work::events(&node, &stored, None).await?);
@@ -211,12 +241,14 @@ pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiRes
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
 }
 
-/// Pauses the schedules whose work comes from the node `removed`, and returns their names.
+/// Pauses the schedules whose work comes from the node `removed`, and returns their names. A preview only names them.
 pub(crate) async fn pause_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
     let (_editing, handle, mut paused) = (turns::here(SCHEDULES.name()).await, node.clone(), Vec::new());
     for (name, schedule) in blocking(move || SCHEDULES.all(&handle)).await? {
         if !schedule.paused && Work::read(node, &schedule).await?.is_some_and(|work| work.is_from(removed)) {
-            node.write(SCHEDULES.put(&name, &Schedule { paused: true, ..schedule })).await?;
+            if !preview::is_asked() {
+                node.write(SCHEDULES.put(&name, &Schedule { paused: true, ..schedule })).await?;
+            }
             paused.push(name);
         }
     }

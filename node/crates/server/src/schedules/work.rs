@@ -128,6 +128,27 @@ impl Work {
         }
     }
 
+    /// Notes how later runs differ from those of `old`.
+    pub(super) fn note_effects(&self, old: &Self) {
+        if self.bundles() != old.bundles() {
+            crate::preview::effect("later runs get other files".to_owned());
+        }
+        let (WorkRequest::Job(new), WorkRequest::Job(old)) = (&self.request, &old.request) else { return };
+        if new.command != old.command {
+            crate::preview::effect(format!("later runs execute {}", proto::text::shell::join(&new.command)));
+        }
+        let [now, before] = [new, old].map(|job| api::options::Options::of(job).words());
+        for (verb, words, others) in [("lose", &before, &now), ("get", &now, &before)] {
+            let only = Vec::from_iter(words.iter().filter(|word| !others.contains(word)).map(String::as_str));
+            if !only.is_empty() {
+                crate::preview::effect(rights::foreign::shorten_hashes(&format!(
+                    "later runs {verb} {}",
+                    only.join(" ")
+                )));
+            }
+        }
+    }
+
     /// Puts the request into `settings`, unless they have one.
     pub(super) fn fill(&self, settings: &mut ScheduleSettings) {
         match &self.request {

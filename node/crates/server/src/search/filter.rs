@@ -136,8 +136,11 @@ fn compare(cell: &Cell<'_>, operator: &str, text: &str, number: Option<f64>) -> 
     })
 }
 
-/// Ignores the case of ASCII letters.
+/// Ignores the case of letters.
 fn contains(text: &str, part: &str) -> bool {
+    if !part.is_ascii() {
+        return !text.is_ascii() && text.to_lowercase().contains(&part.to_lowercase());
+    }
     part.is_empty() || text.as_bytes().windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()))
 }
 
@@ -299,6 +302,7 @@ fn tokens(text: &str) -> Result<Vec<Token>, ErrorBody> {
                 (None, Some(_)) => return Err(invalid("a quote is not closed")),
                 (Some('\\'), Some(_)) => word.extend(chars.next()),
                 (Some(c), Some(open)) if c == open => quote = None,
+                (Some('\''), None) if word.ends_with(char::is_alphanumeric) => word.push('\''),
                 (Some(c @ ('"' | '\'' | '`')), None) => quote = Some(c),
                 (Some(c), None)
                     if !c.is_whitespace()

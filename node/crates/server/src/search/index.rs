@@ -41,6 +41,8 @@ pub struct JobIndex {
     table: Arc<Mutex<Option<Table>>>,
 }
 
+crate::state::handler_argument!(JobIndex);
+
 #[derive(Default)]
 pub(super) struct Table {
     pub(super) rows: BTreeMap<JobId, Box<SearchRow>>,

@@ -31,10 +31,14 @@ pub(crate) async fn search(
 ) -> ApiResult<SearchResponse> {
     let mut labels = BTreeMap::new();
     if request.group_by.iter().any(|column| column == row::CONFIGURATION) {
-        let ids = selected(&shared.index, request.clone()).await?;
+        let ids = selected(shared.part(), request.clone()).await?;
         labels = crate::configurations::of(&shared.api.node, ids, Vec::new(), &[]).await?.labels();
     }
-    shared.index.read_labelled(request.experiments, labels, move |table| query::run(table, &request)).await.map(Json)
+    shared
+        .part::<JobIndex>()
+        .read_labelled(request.experiments, labels, move |table| query::run(table, &request))
+        .await
+        .map(Json)
 }
 
 /// The ids of all rows that a search finds, the newest first.

@@ -19,7 +19,7 @@ use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::view;
 use crate::repeats;
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 use crate::state::RouterState;
 use crate::submission::{self, accept, change, check_secrets, checked_spec};
 use api::Done;

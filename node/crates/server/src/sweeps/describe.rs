@@ -46,7 +46,7 @@ pub(super) struct Described<'a> {
 impl<'a> Described<'a> {
     /// Blocks.
     pub(super) fn read(shared: &RouterState, sweep: &'a Sweep, names: &'a Names) -> Result<Self, ApiError> {
-        let trials = sweep.rounds.iter().map(|round| shared.trials.read(&shared.api.node, round));
+        let trials = sweep.rounds.iter().map(|round| shared.part::<super::TrialCache>().read(&shared.api.node, round));
         let mut round_of = vec![0; (sweep.len() as usize).min(proto::model::job::ARRAY_MAX as usize)];
         for (place, round) in (0..).zip(&sweep.rounds).skip(1) {
             for number in round.spec.array.iter() {
@@ -255,11 +255,23 @@ impl<'a> Described<'a> {
         };
         let lacking =
             || self.recorded().filter(|(_, trial)| trial.status() == TrialStatus::Completed && trial.value().is_none());
+        let has_diverged = |trial: &Trial| trial.value().is_some_and(|(value, _)| !value.is_finite());
+        let diverged =
+            || self.recorded().filter(|(_, trial)| trial.status() == TrialStatus::Completed && has_diverged(trial));
         if self.recorded().all(|(_, trial)| trial.value().is_none()) {
             let metric = &objective.metric;
             format!(
                 "no trial has logged a number for {metric:?}; log it in the trial, or correct the name of the objective (fnode job show {}/0 lists the metrics)",
                 self.sweep.id
+            )
+        } else if let Some((number, _)) = diverged().next() {
+            let others = match diverged().count() - 1 {
+                0 => String::new(),
+                more => format!(" and {more} more"),
+            };
+            format!(
+                "trial {number}{others} ended with NaN or infinity as {:?}, and cannot be the best",
+                objective.metric
             )
         } else if let Some((number, _)) = lacking().next() {
             let others = match lacking().count() - 1 {
@@ -392,6 +404,10 @@ impl<'a> Described<'a> {
             state: trial.status(),
             params: self.params(number, trial),
             value: trial.value().and_then(|(value, _)| finite(value)),
+            not_finite: trial
+                .value()
+                .filter(|(value, _)| !value.is_finite())
+                .map(|(value, _)| value.to_string().to_lowercase()),
             mean: self.means.get(&number).and_then(|mean| finite(mean.value)),
             seeds: self.means.get(&number).map(|mean| mean.trials),
             step: trial.value().map(|(_, step)| step),

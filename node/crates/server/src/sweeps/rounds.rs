@@ -39,7 +39,7 @@ pub(super) struct Round {
 impl Round {
     /// `None` if the group is unknown or not a round.
     pub(super) fn read(node: &NodeHandle, id: GroupId) -> Result<Option<Self>, NodeError> {
-        let Some(group) = node.group(id)? else { return Ok(None) };
+        let Some(group) = node.group(id)?.map(GroupRecord::without_dropped) else { return Ok(None) };
         let Some(submitted) = group.submitted.clone() else { return Ok(None) };
         let Some(mut definition) = Definition::of(&submitted.spec) else { return Ok(None) };
         if group.edited_limit().is_some() {

@@ -37,6 +37,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::files::StoredFiles;
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
+use crate::preview;
 use crate::writers::WriterIndex;
 use crate::{repeats, scope, storage_quota, turns};
 
@@ -458,7 +459,7 @@ fn removal(kind: AssetKind, name: &str, version: &Version) -> Vec<Event> {
 
 /// The events that remove the datasets and models of a project, with their names. Blocks.
 pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec<Event>, NodeError> {
-    let mut events = Vec::new();
+    let mut events = super::makers::removal_of_project(node, project)?;
     for kind in AssetKind::ALL {
         for (name, _) in node.versions().assets(kind)?.into_iter().filter(|(_, asset)| asset.project == project) {
             let (of_name, history) = (collection(kind, &name), node.versions().history(kind, &name)?);
@@ -504,12 +505,21 @@ pub(crate) async fn remove(
     let lost =
         if aliases.is_empty() { String::new() } else { format!(", and with it the alias {}", aliases.join(" and ")) };
     let used = users::of_removed(node, (kind, &key), history, keys, gone.clone()).await?;
+    preview::effect_on(
+        &Vec::from_iter(removed.iter().map(|it| it.label.clone())),
+        "version",
+        ["is removed", "are removed"],
+    );
+    aliases.iter().for_each(|alias| preview::effect(format!("the alias {alias} is removed")));
+    used.split("; ").skip(1).for_each(|user| preview::effect(user.to_owned()));
+    preview::end()?;
     // If the same content is added again, it must not get the old aliases and metadata back.
     let aliases = aliases.into_iter().flat_map(|alias| [alias_document(alias), alias_version_document(alias)]);
     let described = gone.iter().copied().filter(|&id| !history.metadata(id).is_empty());
     let deleted = aliases.chain(described.map(metadata_document)).map(|it| collection(kind, &key).delete(&it));
     let mut events: Vec<Event> =
         deleted.chain(removed.iter().flat_map(|version| removal(kind, &key, version))).collect();
+    events.extend(super::makers::forgetting(node, (kind, &key), &removed)?);
     if staying.is_empty() {
         let rest = Asset { description: String::new(), tags: BTreeSet::new(), ..editing.asset.clone() };
         events.push(assets(kind).put(&key, &rest));

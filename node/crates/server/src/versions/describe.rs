@@ -18,7 +18,7 @@ use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
 
 use super::registered::{self, RegisteredVersion};
-use super::{Found, RouteKind};
+use super::{Found, RouteKind, makers};
 use crate::auth::blocking::blocking;
 use crate::columns::names::compare as compare_names;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
@@ -164,7 +164,8 @@ async fn details(node: NodeHandle, found: Found) -> ApiResult<AssetDetails> {
         let Found { name, history, version: Version { manifest, job, .. }, .. } = found;
         let mut labels = Labels::default();
         let mut describe = |id| lineage_job(&node, id, &mut labels).transpose();
-        let made_by = job.parse().ok().and_then(&mut describe).transpose()?;
+        let maker = job.parse().ok();
+        let made_by = maker.and_then(|id| describe(id).or_else(|| makers::read(&node, id).transpose())).transpose()?;
         let used_by = uses.iter().copied().filter_map(describe).take(USES_SHOWN).collect::<Result<_, _>>()?;
         let is_ours = !history.versions().is_empty();
         let asset = node.versions().asset(kind, &name)?.filter(|_| is_ours).unwrap_or_default();
@@ -261,9 +262,17 @@ pub(crate) fn links(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<[V
     Ok([labels.current(node, read)?, labels.current(node, made)?])
 }
 
-/// Like [`lineage_job`], for one job.
+/// Like [`lineage_job`], for one job. A deleted one is described as long as a version comes from it.
 pub(crate) fn readable_job(node: &NodeHandle, id: JobId) -> Result<Option<LineageJob>, NodeError> {
-    lineage_job(node, id, &mut Labels::default())
+    lineage_job(node, id, &mut Labels::default())?.map_or_else(|| makers::read(node, id), |job| Ok(Some(job)))
+}
+
+/// The versions that the `deleted` jobs have made, and the events that let them keep what describes them. Blocks.
+pub(crate) fn keeping_makers(
+    node: &NodeHandle,
+    deleted: &[JobId],
+) -> Result<(Vec<String>, Vec<proto::history::event::Event>), NodeError> {
+    makers::keeping(node, deleted, |job| lineage_job(node, job, &mut Labels::default()))
 }
 
 /// `None` if the job is not known, was deleted, or is in a project that the caller cannot read. Blocks.
@@ -287,6 +296,7 @@ fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Opti
     params.extend(tracking.params);
     Ok(Some(LineageJob {
         id: id.to_string(),
+        is_deleted: false,
         name: spec.name,
         project: spec.project,
         user: spec.user,

@@ -20,8 +20,8 @@ use super::{Found, RouteKind};
 use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::routes::Right::{AnyUser, Reader};
-use crate::routes::Route;
+use crate::route::Right::{AnyUser, Reader};
+use crate::route::Route;
 
 #[rustfmt::skip]
 pub(crate) fn routes() -> Vec<Route> {

@@ -7,6 +7,7 @@ pub(crate) mod files;
 mod hints;
 pub(crate) mod hub;
 pub mod labels;
+mod makers;
 pub mod names;
 mod registered;
 pub(crate) mod users;

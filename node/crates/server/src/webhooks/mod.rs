@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::documents::UserCollection;
 use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 
 pub(crate) static WEBHOOKS: UserCollection<Webhook> = UserCollection::new("webhook", 50);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,7 +57,23 @@ pub(crate) async fn list(node: NodeHandle) -> ApiResult<Webhooks> {
 /// A reminder for the person who removes a node. Its owner may have added a webhook that sends data to them.
 pub(crate) fn reminder(node: &NodeHandle) -> Option<&'static str> {
     let has_webhooks = WEBHOOKS.list(node).is_ok_and(|webhooks| !webhooks.is_empty());
-    has_webhooks.then_some("; webhooks that were added on it still receive messages, so check: fnode webhook list")
+    has_webhooks.then_some("webhooks that were added on it still receive messages, so check: fnode webhook list")
+}
+
+pub(crate) async fn add(node: NodeHandle, Path(name): Path<String>, webhook: ValidJson<Webhook>) -> ApiResult<Done> {
+    let _turn = crate::turns::take(&node, "webhooks").await?;
+    WEBHOOKS.check_new(&node, &name)?;
+    put(node, Path(name), webhook).await
+}
+
+pub(crate) async fn change(
+    node: NodeHandle,
+    Path(name): Path<String>,
+    ValidJson(changes): ValidJson<api::FieldChanges>,
+) -> ApiResult<Done> {
+    let _turn = crate::turns::take(&node, "webhooks").await?;
+    let webhook = changes.applied_to(&WEBHOOKS.get(&node, &name)?)?;
+    put(node, Path(name), ValidJson(webhook)).await
 }
 
 pub(crate) async fn put(

@@ -18,18 +18,21 @@ use proto::JobId;
 use proto::workspace::{StoredWorkspace, is_name};
 
 use super::{describe, find, find_own, require_rights, spec_of};
+use crate::Api;
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::sessions::{Person, Purpose};
 use crate::error::{ApiError, ApiResult, OptionalJson, Path};
+use crate::page::Page;
 use crate::page::origins::ToolOwner;
 use crate::page::tool_login::{self, CODE_LIFETIME, LOGIN_PREFIX, LoginState, ToolLogin};
 use crate::state::RouterState;
 use local::accounts::Users;
 
 pub(crate) async fn link(
-    RouterState { api, page, .. }: RouterState,
+    api: Api,
+    page: Arc<Page>,
     caller: Caller,
     session: Option<Extension<Person>>,
     Path(name): Path<String>,
@@ -85,7 +88,7 @@ pub(crate) async fn admit_and_forward(
     let stored = find(node, name).await.ok().filter(|stored| stored.origin().label() == label).ok_or_else(unknown)?;
     let id = stored.workspace.id;
     let purposes = (Purpose::WorkspaceCode(id), Purpose::Workspace(id));
-    let login = ToolLogin { sessions: shared.page.sessions.clone(), id, purposes, is_tls };
+    let login = ToolLogin { sessions: shared.part::<Arc<Page>>().sessions.clone(), id, purposes, is_tls };
     let person = match login.admit(&mut request).await? {
         LoginState::LoggedIn(response) => return Ok(response),
         LoginState::Known(person) => person,
@@ -93,7 +96,7 @@ pub(crate) async fn admit_and_forward(
     };
     let spec = spec_of(node, &stored)?;
     tool_login::check_person(node, users, (&stored.workspace.project, &spec), person).await?;
-    match shared.page.tools.pass_on(node, JobId::only(stored.workspace.job), request).await {
+    match shared.part::<Arc<Page>>().tools.pass_on(node, JobId::only(stored.workspace.job), request).await {
         Err(ApiError(error)) if error.code == ErrorCode::Unreachable => Err(not_running(node, &stored).await?.into()),
         response => response,
     }

@@ -36,6 +36,8 @@ pub(crate) struct WriterIndex {
     file: Arc<Mutex<Option<IndexFile>>>,
 }
 
+crate::state::handler_argument!(WriterIndex);
+
 /// How many jobs a search covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IndexCoverage {

@@ -5,7 +5,7 @@ import { Board } from '../../charts/board.js';
 import { summarize } from '../../charts/combine.js';
 import { LineKey, Spread } from '../../charts/curves.js';
 import { entriesOf } from '../../charts/entries.js';
-import { COLORED_GROUPS, useStyles } from '../../charts/legend.js';
+import { COLORED_GROUPS, stylesOfGroups } from '../../charts/legend.js';
 import { count, metric } from '../../core/format.js';
 import { idFilter, nameOf, statisticOf } from '../../core/job.js';
 import { params } from '../../core/route.js';
@@ -20,7 +20,7 @@ export function useGroups(jobs, goal, sign) {
     return { ...entry, summary, mean: summary?.mean };
   });
   const groups = ranked(scored, 'mean', sign);
-  const styleOf = useStyles(
+  const styleOf = stylesOfGroups(
     groups.map(({ key }) => key),
     COLORED_GROUPS,
   );

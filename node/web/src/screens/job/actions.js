@@ -1,7 +1,7 @@
 // The buttons of the job screen.
 
 import { html } from '../../vendor/preact.js';
-import { mayChange, maySubmit, path, send } from '../../core/api.js';
+import { mayChange, maySubmit, path } from '../../core/api.js';
 import { count, plural } from '../../core/format.js';
 import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
@@ -105,6 +105,7 @@ function remove(job) {
     fields: job.kept && html`<${Notice} kind="warning">This job is kept: somebody has protected its files.<//>`,
     confirm: job.kept ? 'Delete the kept job' : 'Delete the job',
     isDangerous: true,
-    run: () => send('DELETE', path`/jobs/${job.id}`).then(() => go(projectHref(job.project))),
+    change: () => ['DELETE', path`/jobs/${job.id}`],
+    after: () => go(projectHref(job.project)),
   });
 }

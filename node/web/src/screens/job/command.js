@@ -8,14 +8,16 @@ const PART = /'([^']*)'|"((?:[^"\\]|\\.)*)"|\\(.)|([^\s'"\\]+)|(\s+)|./gs;
 export const shellQuote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
 export const joinWords = (words) => words.map(shellQuote).join(' ');
 
-/** Splits a command into words. It understands quotes and backslashes, and expands nothing. */
+/** Splits a command into words. It understands quotes and backslashes, expands nothing, and refuses the rest of a shell. */
 export function splitWords(text) {
   const words = [];
   let isInWord = false;
-  for (const [, single, double, escaped, plain, space] of text.matchAll(PART)) {
+  for (const [, single, double, escaped, plain, space] of text.trim().matchAll(PART)) {
     if (escaped === '\n') continue;
     const part = single ?? double?.replace(/\\(["\\$`])/g, '$1') ?? escaped ?? plain;
     if (!space && part === undefined) throw new Error('The command has a quote that is not closed.');
+    const operator = space?.includes('\n') ? 'A second line' : plain?.match(/^\d?[<>]+|^&&?$|^\|\|?$|;$/)?.[0];
+    if (operator) throw new Error(`${operator} needs a shell. Write the command as sh -c '…', or quote it.`);
     if (!space) words.push((isInWord ? words.pop() : '') + part);
     isInWord = !space;
   }

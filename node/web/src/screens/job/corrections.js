@@ -2,6 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { get, path, send } from '../../core/api.js';
+import { parseExactly } from '../../core/json.js';
 import { assetHref, go } from '../../core/route.js';
 import { mark } from '../../ui/job-actions.js';
 import { ask, Field } from '../../ui/overlays.js';
@@ -65,7 +66,7 @@ export function askToMove(job) {
  */
 function parsed(text) {
   try {
-    return JSON.parse(text);
+    return parseExactly(text);
   } catch {
     return text;
   }
@@ -78,6 +79,10 @@ export function askToCorrect(job) {
     text: 'This changes only the record. The command and the files stay as they were.',
     fields: html`<${Field} label="Name" name="name" required /><${Field} label="Value" name="text" required />`,
     confirm: 'Correct',
-    run: ({ name, text }) => mark(job, { params: { [name.trim()]: parsed(text.trim()) } }),
+    change: ({ name, text }) => [
+      'PATCH',
+      path`/jobs/${job.id}/marks`,
+      { params: { [name.trim().replace(/^-+/, '')]: parsed(text.trim()) } },
+    ],
   });
 }

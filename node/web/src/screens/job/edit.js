@@ -1,8 +1,9 @@
 // The dialog that runs a job again with changes. The node keeps its parameters and its command together.
 
 import { html } from '../../vendor/preact.js';
+import { path } from '../../core/api.js';
+import { go, jobHref } from '../../core/route.js';
 import { Checkbox } from '../../ui/basics.js';
-import { rerun } from '../../ui/job-actions.js';
 import { ask, Field } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { indentJson, joinWords, optionWords, splitWords } from './command.js';
@@ -52,16 +53,19 @@ export function editAndRun(job) {
       html`<${Checkbox} name="resume">Continue from the last checkpoint<//>`
     }
   `;
-  const first = textsOf(job);
-  const run = ({ name, command, params, options, resume, ...resources }) =>
-    rerun(job, {
+  const change = ({ name, command, params, options, resume, ...resources }, changed) => [
+    'POST',
+    path`/jobs/${job.id}/rerun`,
+    {
       name,
-      command: command === first.command ? undefined : splitWords(command),
-      params: params === first.params ? undefined : params.trim() || '{}',
+      command: changed.has('command') ? splitWords(command) : undefined,
+      params: changed.has('params') ? params.trim() || '{}' : undefined,
       ...readResources(resources),
-      gpus: Number(resources.gpus) === job.gpus ? undefined : Number(resources.gpus),
+      gpus: changed.has('gpus') ? Number(resources.gpus) : undefined,
       options: optionWords(options),
       resume: Boolean(resume),
-    });
-  ask({ title: 'Edit and run', text: 'The new job gets the same files.', fields, confirm: 'Run', run });
+    },
+  ];
+  const after = ({ id }) => go(jobHref(id));
+  ask({ title: 'Edit and run', text: 'The new job gets the same files.', fields, confirm: 'Run', change, after });
 }

@@ -5,7 +5,7 @@ import { colorOf } from '../../charts/colors.js';
 import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
 import { mostTellingFirst } from '../../charts/layout.js';
 import { NoMetrics } from '../../charts/no-metrics.js';
-import { lineStyle } from '../../charts/scales.js';
+import { DASHES } from '../../charts/scales.js';
 import { get, path } from '../../core/api.js';
 import { count, plural, sortedByName, value } from '../../core/format.js';
 import { byImportance, hasEnded } from '../../core/job.js';
@@ -115,8 +115,8 @@ function Figure({ job, title, keys, curves, metrics, view, note }) {
   const lines = keys.map((key, at) => ({
     ...curves.find((curve) => curve.key === key),
     label: key,
-    ...lineStyle(at),
-    color: colorOf(job, at),
+    dash: [undefined, ...DASHES][at % (DASHES.length + 1)],
+    color: colorOf(job, Math.floor(at / (DASHES.length + 1))),
   }));
   const name = keys.length > 1 ? title : keys[0];
   const hasPrefixes = keys.every((key) => SPLIT.test(key));

@@ -4,7 +4,7 @@ import { html, useLayoutEffect } from '../../vendor/preact.js';
 import { Board } from '../../charts/board.js';
 import { stylesOf } from '../../charts/colors.js';
 import { entriesOf } from '../../charts/entries.js';
-import { COLORED_GROUPS, isHidden, useStyles } from '../../charts/legend.js';
+import { COLORED_GROUPS, isHidden, stylesOfGroups } from '../../charts/legend.js';
 import { COLORS } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { count, plural, sum } from '../../core/format.js';
@@ -68,7 +68,7 @@ export default function TableCharts({ project }) {
     every: ({ counts }) => (counts.running ? 5000 : 60_000),
   });
   const plain = entriesOf(data?.jobs ?? [], data?.grouping ?? []);
-  const styleOfGroup = useStyles(plain[0]?.isGroup ? plain.map(({ key }) => key) : [], COLORED_GROUPS);
+  const styleOfGroup = stylesOfGroups(plain[0]?.isGroup ? plain.map(({ key }) => key) : [], COLORED_GROUPS);
   const styleOfJob = stylesOf(data ? coloredJobs(data, selected, selection.jobs.size > 0) : []);
   const entries = plain.map((entry) => ({
     ...entry,

@@ -216,10 +216,17 @@ export function labelsOf({ name, width, textWidth }, jobs, measure) {
   return labelsFor(texts, Math.floor((width - CELL_PADDING) / letter));
 }
 
-/** The best value of each metric with a declared goal. */
-export function bestValues(infos) {
+/** The best value of each metric with a declared goal. Its statistics have one if `jobs` are all rows. */
+export function bestValues(infos, jobs = []) {
   const metrics = infos.filter(({ goal, varies }) => varies && goal);
-  return new Map(metrics.map(({ name, goal, min, max }) => [name, goal < 0 ? min : max]));
+  const counted = jobs.length > 1 ? jobs.filter((job) => !job.retracted) : [];
+  const ofStatistics = ({ name, goal }) =>
+    STATISTICS.map((kind) => `${kind}:${nameOf(name)}`).map((column) => {
+      const values = counted.map((job) => job[column]).filter(Number.isFinite);
+      return [column, values.length ? Math[goal < 0 ? 'min' : 'max'](...values) : undefined];
+    });
+  const statistics = metrics.flatMap(ofStatistics).filter(([, best]) => best !== undefined);
+  return new Map([...metrics.map(({ name, goal, min, max }) => [name, goal < 0 ? min : max]), ...statistics]);
 }
 
 /** The same for the means of groups. */

@@ -12,6 +12,7 @@ import { loadStyle } from '../../core/theme.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Segments, useSize } from '../../ui/basics.js';
 import { NewJobButton } from '../../ui/job-actions.js';
 import { act, Command, Menu } from '../../ui/overlays.js';
+import { shellQuote } from '../job/command.js';
 import { defaultColumns, layOut } from './columns.js';
 import { clearFilters, Filters } from './filters.js';
 import { useNeededWidths } from './measure.js';
@@ -19,6 +20,7 @@ import { describeJobs, exportGroups, exportJobs, tableQuery, useRows } from './r
 import { SelectionBar, useSelection } from './selection.js';
 import { JobTable } from './table.js';
 import { ColumnChooser, GroupChooser, SavedViews } from './view-options.js';
+import { wholeRows } from './whole-rows.js';
 
 /** Number of lines that are rendered above and below the view. */
 const OVERSCAN = 4;
@@ -41,7 +43,7 @@ export function Jobs({ project }) {
   );
   const listed = order.filter && filtered?.counts.total ? filtered : all;
   const viewport = useViewport(JSON.stringify(order));
-  const selection = useSelection(project);
+  const selection = useSelection(JSON.stringify([scope, order.filter]));
   const { isClosed, toggle } = useClosedGroups();
   const layout = Object.hasOwn(LAYOUTS, param('charts')) ? param('charts') : '';
 
@@ -94,7 +96,7 @@ export function Jobs({ project }) {
         }
         <${GroupChooser} infos=${result.infos} />
         ${layout !== 'only' && html`<${ColumnChooser} infos=${infos} shown=${shown} />`}
-        <${Export} result=${result} />
+        <${Export} result=${result} shown=${request.columns} />
         <${Segments}
           label="Layout"
           options=${Object.entries(LAYOUTS)}
@@ -116,16 +118,16 @@ export function Jobs({ project }) {
       </div>
       ${layout && html`<section class="table-charts" aria-label="Charts"><${Charts} project=${project} /></section>`}
     </div>
-    ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} />`}
+    ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} shown=${request.columns} />`}
   `;
 }
 
 const useDescription = (scope) =>
   useQuery(scope, (signal) => describeJobs(scope, signal), { every: ({ counts }) => (counts.running ? 8000 : 60_000) });
 
-function Export({ result }) {
+function Export({ result, shown }) {
   const button = { icon: 'download', label: 'Export as CSV', disabled: !result.total };
-  const jobs = () => act(async () => exportJobs(await result.loadAll(null)));
+  const jobs = () => act(async () => exportJobs(await wholeRows(result.loadAll, shown)));
   if (!result.groups.length) return html`<${Button} ...${button} onClick=${jobs} />`;
   return html`
     <${Menu} ...${button}>
@@ -215,7 +217,9 @@ function NoJobs({ request, total }) {
     return html`
       <${Empty} title="There are no jobs yet">
         <p>Each job appears here with its parameters and metrics.</p>
-        <${Command} text="fnode submit -- python3 train.py" />
+        <${Command}
+          text="fnode submit ${request.project ? `--project ${shellQuote(request.project)} ` : ''}-- python3 train.py"
+        />
       <//>
     `;
   }

@@ -109,7 +109,7 @@ async function loadAll(request) {
 export async function exportJobs(jobs) {
   const { saveCsv } = await import('../../ui/download.js');
   const columns = [...new Set(['id', 'name', 'project', 'state'].concat(jobs.flatMap(Object.keys)))].filter(
-    (column) => column !== 'experiment',
+    (column) => !['experiment', 'goals'].includes(column),
   );
   const cell = (job, column) =>
     job[column] && TIMES.includes(column) ? new Date(job[column]).toISOString() : job[column];

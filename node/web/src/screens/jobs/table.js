@@ -49,7 +49,12 @@ export function JobTable({ result, columns, baseline, selection, cursor, isClose
     !jobs.every(hasEnded),
   );
   const labels = new Map(columns.map((column) => [column.name, labelsOf(column, listed, measure)]));
-  const context = { baseline, labels, valuesOf, best: bestValues(result.infos) };
+  const context = {
+    baseline,
+    labels,
+    valuesOf,
+    best: bestValues(result.infos, result.rows.size < result.total ? [] : [...result.rows.values()]),
+  };
   const bestOfGroups = bestMeans(result.groups, result.infos);
   const cells = (job) =>
     columns.map((column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column, context)}</td>`);

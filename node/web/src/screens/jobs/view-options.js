@@ -125,7 +125,7 @@ function ColumnList({ infos, shown }) {
 export function SavedViews() {
   const { data, error } = useQuery('views', (signal) => get('/views', signal), { every: 30_000 });
   const [views, here] = [Object.entries(data?.views ?? {}), hrefWith({}).slice(1)];
-  const put = (name, route) => send('PUT', path`/views/${name}`, { route });
+  const put = (name, route) => send('POST', path`/views/${name}`, { route });
   const remove = (name, route) =>
     act(
       () => send('DELETE', path`/views/${name}`),
@@ -136,7 +136,7 @@ export function SavedViews() {
     ask({
       title: 'Save this view',
       text: 'Everybody in the cluster can open it, with these filters, groups, columns and charts.',
-      fields: html`<${Field} label="Name" name="name" required hint="It replaces a view with the same name." />`,
+      fields: html`<${Field} label="Name" name="name" required />`,
       confirm: 'Save',
       run: ({ name }) => put(name.trim(), here),
     });

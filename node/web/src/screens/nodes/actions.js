@@ -1,7 +1,7 @@
 // What the owner can do with a node: label, drain, pause and remove it.
 
 import { html, signal } from '../../vendor/preact.js';
-import { request, send } from '../../core/api.js';
+import { send } from '../../core/api.js';
 import { Button, Checkbox } from '../../ui/basics.js';
 import { act, ask, Command, Field, Menu, openDialog } from '../../ui/overlays.js';
 import { Handover } from '../storage/at-risk.js';
@@ -66,7 +66,7 @@ function showHandover(node) {
     html`
       <div class="stack">
         <p class="muted">It hands its files and secrets over to the other nodes. That continues if you close this.</p>
-        <${Handover} node=${node} />
+        <${Handover} node=${{ ...node, accepting: 'draining' }} />
       </div>
     `,
   );
@@ -75,26 +75,30 @@ function showHandover(node) {
 function RemovalFields({ node, wasRefused }) {
   return html`
     <${Handover} node=${node} />
-    <${Checkbox} name="keep">Do not stop jobs that it submitted<//>
+    <${Checkbox} name="keep">Keep the jobs, services and schedules that were submitted on it<//>
     ${wasRefused.value && html`<${Checkbox} name="force">Remove it anyway, and lose what only it has<//>`}
   `;
 }
 
 function remove(node) {
   const wasRefused = signal(false);
-  async function run({ keep, force }) {
-    const url = `/nodes/${node.id}?keep_jobs=${Boolean(keep)}&force=${Boolean(force)}`;
-    await request('DELETE', url, { timeoutMs: REMOVAL_TIMEOUT_MS }).catch((error) => {
+  const change = ({ keep, force }) => [
+    'DELETE',
+    `/nodes/${node.id}?keep_jobs=${Boolean(keep)}&force=${Boolean(force)}`,
+  ];
+  async function run(values) {
+    await send(...change(values), undefined, undefined, REMOVAL_TIMEOUT_MS).catch((error) => {
       if (error.code === 'conflict') wasRefused.value = true;
       throw error;
     });
   }
   ask({
     title: `Remove ${node.name} from the cluster?`,
-    text: 'This cannot be undone. A node that answers is drained first, and gets a minute to hand its files over.',
+    text: 'This cannot be undone. A node that answers gets a minute to hand its files over. To let its jobs end first, drain it.',
     fields: html`<${RemovalFields} node=${node} wasRefused=${wasRefused} />`,
     confirm: `Remove ${node.name}`,
     isDangerous: true,
+    change,
     run,
     done: `Removed ${node.name}`,
   });

@@ -1,7 +1,7 @@
 // The machines of the cluster: the list of all nodes, and one node with its jobs and hardware.
 
 import { html } from '../../vendor/preact.js';
-import { get, isOwner } from '../../core/api.js';
+import { get, isAdmin, isOwner } from '../../core/api.js';
 import { byName, bytes, capitalized, plural, sentence, sortedByName } from '../../core/format.js';
 import { quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
@@ -53,6 +53,7 @@ function List({ nodes, running }) {
   const lead = `${nodes.filter(acceptsJobs).length} of ${plural(nodes.length, 'node')} can take new jobs.`;
   return html`
     <${PageHead} title="Nodes" lead=${lead}>
+      ${isAdmin() && !isOwner() && html`<span class="muted">Only the owner of a node can drain or remove nodes.</span>`}
       ${isOwner() && html`<${Button} icon="plus" kind="primary" onClick=${explainJoining}>Add a node<//>`}
     <//>
     <div class="stack">

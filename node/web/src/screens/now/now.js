@@ -106,7 +106,7 @@ function Capacity({ nodes }) {
 function Running({ running, running_count: total, nodes, now_unix_ms: now }) {
   const jobs = combineArrays(running).slice(0, RUNNING_MAX);
   const valuesOf = useSparklines(
-    jobs.filter((job) => job.members.length === 1).map((job) => job.id),
+    jobs.filter((job) => job.members.length === 1 && job.project).map((job) => job.id),
     LOSS_NAMES,
     true,
   );

@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { isAdmin } from '../../core/api.js';
-import { count, exactTime } from '../../core/format.js';
+import { capitalized, count, exactTime } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { hrefWith, param, setParams, useTitle } from '../../core/route.js';
 import {
@@ -41,8 +41,8 @@ function result({ status, refusal }) {
     : html`<${StateText} state="error ${status}" look="warning" />`;
 }
 
-const action = ({ action, target, refusal, count: times }) => html`
-  <code>${action}</code> <span class="muted">${target}</span>
+const action = ({ action, target, what, refusal, count: times }) => html`
+  ${what ? html`<span title="${action} ${target}">${capitalized(what)}</span>` : html`<code>${action}</code> <span class="muted">${target}</span>`}
   ${times > 1 && html` <span class="tag">${count(times)} times</span>`}
   ${refusal && html`<p class="worse">${refusal}</p>`}
 `;

@@ -1,7 +1,7 @@
 // The users of the cluster with their rights, shares and quotas. Further tabs have their hours and the tokens.
 
 import { html } from '../../vendor/preact.js';
-import { isAdmin, maySubmit, path, send, session } from '../../core/api.js';
+import { isAdmin, mayManageTokens, path, send, session } from '../../core/api.js';
 import { plural, sortedByName } from '../../core/format.js';
 import { quote } from '../../core/job.js';
 import { useGet } from '../../core/live.js';
@@ -55,7 +55,7 @@ const COLUMNS = [
 export default function People() {
   useTitle('People');
   const tab = TABS.find(([tab]) => tab === param('tab'))?.[0] ?? '';
-  const mayCreate = tab === 'tokens' && maySubmit();
+  const mayCreate = tab === 'tokens' && mayManageTokens();
   const create = () => askForToken();
   return html`
     <${PageHead} title="People" lead=${LEADS[tab]}>
@@ -120,17 +120,17 @@ function edit(user) {
       value=${user?.weight ?? 1}
       hint="A user with 2 gets twice the share of a user with 1."
     />
-    <${Checkbox} name="admin" defaultChecked=${user?.is_admin}>Admin of the cluster<//>
+    <${Checkbox} name="is_admin" defaultChecked=${user?.is_admin}>Admin of the cluster<//>
   `;
-  function run({ name, description, weight, admin }) {
-    const settings = { description, weight: Number(weight), is_admin: Boolean(admin) };
+  function run({ name, description, weight, is_admin: admin }, changed) {
+    const all = Object.entries({ description, weight: Number(weight), is_admin: Boolean(admin) });
+    const settings = Object.fromEntries(all.filter(([name]) => changed.has(name)));
     return user ? change(user, settings) : send('POST', '/users', { name: name.trim(), settings });
   }
   ask({ title: user ? `Edit ${user.name}` : 'Add a user', fields, confirm: user ? 'Save' : 'Add the user', run });
 }
 
 function askToRemove(name) {
-  const text =
-    'Their tokens, secrets, memberships and quota are removed. Jobs and data stay. To lock them out, disable them.';
-  confirmRemoval(name, 'the user', text, () => send('DELETE', path`/users/${name}`));
+  const text = 'Their jobs and data stay. To lock them out, disable them.';
+  confirmRemoval(name, 'the user', text, { change: () => ['DELETE', path`/users/${name}`] });
 }

@@ -1,7 +1,7 @@
 // The list of tokens, and the dialogs that create and revoke one. The node only has their hashes.
 
 import { html } from '../../vendor/preact.js';
-import { isAdmin, maySubmit, path, send, session } from '../../core/api.js';
+import { isAdmin, mayManageTokens, path, session } from '../../core/api.js';
 import { time } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { projectHref } from '../../core/route.js';
@@ -25,7 +25,7 @@ const project = ({ project }) =>
 const expiry = ({ expires_unix_ms: at }) =>
   at < Date.now() ? html`<span class="worse">expired</span>` : html`<${Time} at=${at} />`;
 const revoke = (token) =>
-  maySubmit() && html`<${Button} kind="quiet small danger" onClick=${() => askToRevoke(token)}>Revoke<//>`;
+  mayManageTokens() && html`<${Button} kind="quiet small danger" onClick=${() => askToRevoke(token)}>Revoke<//>`;
 
 const COLUMNS = [
   ['Token', name, 'grow'],
@@ -54,11 +54,18 @@ export function Tokens() {
   `;
 }
 
-export function askForToken({ user = session.value.user, project = '' } = {}) {
+export function askForToken({ user = isAdmin() ? '' : session.value.user, project = '' } = {}) {
   const fields = html`
     <${Field} label="Name" name="name" required hint="What it is for." />
     <div class="row">
-      <${Field} label="User" name="user" required value=${user} readOnly=${!isAdmin()} />
+      <${Field}
+        label="User"
+        name="user"
+        required
+        value=${user}
+        readOnly=${!isAdmin()}
+        hint=${isAdmin() && 'Add a guest as a user first.'}
+      />
       <${Field} label="Project" name="project" placeholder="all of its user" value=${project} />
     </div>
     <${Choice}
@@ -71,12 +78,12 @@ export function askForToken({ user = session.value.user, project = '' } = {}) {
     <${Choice} label="Secrets" name="secrets" options=${SECRETS} initial="yes" />
     <${Choice} label="Expires after" name="days" options=${LIFETIMES} initial="90" />
   `;
-  async function run({ name, user, project, scope, secrets, days }) {
+  function change({ name, user, project, scope, secrets, days }) {
     const request = { name: name.trim(), user: user.trim(), project: project.trim(), scope, ttl_s: days * DAY_S };
-    const created = await send('POST', '/tokens', { ...request, secrets: secrets === 'yes' && scope !== 'read' });
-    openDialog('Copy the token now', html`<${NewToken} ...${created} />`);
+    return ['POST', '/tokens', { ...request, secrets: secrets === 'yes' && scope !== 'read' }];
   }
-  ask({ title: 'Create a token', fields, confirm: 'Create the token', run });
+  const after = (created) => openDialog('Copy the token now', html`<${NewToken} ...${created} />`);
+  ask({ title: 'Create a token', fields, confirm: 'Create the token', change, after });
 }
 
 function NewToken({ token, info }) {
@@ -99,7 +106,7 @@ function askToRevoke({ id, name }) {
     text: 'Programs and browsers that use it are locked out. This cannot be undone.',
     confirm: 'Revoke the token',
     isDangerous: true,
-    run: () => send('DELETE', path`/tokens/${id}`),
+    change: () => ['DELETE', path`/tokens/${id}`],
     done: `Revoked ${name || id}`,
   });
 }

@@ -30,6 +30,7 @@ export const stepState = ({ state, job }) => (job?.paused ? 'paused' : state);
 /** The second line in the box of a step. */
 export function caption(step, now) {
   const { job } = step;
+  if (job?.reused_from) return 'reused';
   if (!job?.started_unix_ms || !job.node || stepState(step) === 'paused') return stepState(step);
   const start = { completed: step.is_reused ? 'kept, ' : '', running: '' }[step.state] ?? `${step.state}, `;
   return `${start}${elapsed(job.started_unix_ms, job, now)} on ${job.node.name}`;

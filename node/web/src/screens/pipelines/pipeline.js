@@ -88,7 +88,7 @@ function Summary({ pipeline }) {
     <span class="summary row wrap">
       <span>by ${user}</span>
       <${Time} at=${submitted} />
-      ${took && html`<span>${state === 'running' ? 'running for' : 'took'} ${took}</span>`}
+      ${took && html`<span>${state === 'running' ? 'running for' : pipeline.retries ? 'last try ended after' : 'took'} ${took}</span>`}
       ${retries > 0 && html`<span>try ${retries + 1}</span>`} ${file && html`<code>${file}</code>`}
     </span>
   `;
@@ -169,12 +169,15 @@ function askToRepeat({ id }, step) {
 
 function askToStop({ id, name, counts: { waiting = 0, queued = 0, running = 0 } }) {
   const text = 'Completed steps stay. A retry continues after them.';
-  confirmStop(name, plural(waiting + queued + running, 'step'), text, () => send('POST', path`/pipelines/${id}/stop`));
+  confirmStop(name, plural(waiting + queued + running, 'step'), text, {
+    run: () => send('POST', path`/pipelines/${id}/stop`),
+  });
 }
 
 function askToRemove({ id, name }) {
   const text = 'The jobs of its steps stay. This cannot be undone.';
-  confirmRemoval(name, 'the pipeline', text, () =>
-    send('DELETE', path`/pipelines/${id}`).then(() => go('#/pipelines')),
-  );
+  confirmRemoval(name, 'the pipeline', text, {
+    run: () => send('DELETE', path`/pipelines/${id}`),
+    after: () => go('#/pipelines'),
+  });
 }

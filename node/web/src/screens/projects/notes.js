@@ -1,7 +1,7 @@
 // The description of a project and the notes on it. Both are written in Markdown.
 
 import { html } from '../../vendor/preact.js';
-import { get, isOwner, maySubmit, path, send, session } from '../../core/api.js';
+import { get, mayChange, maySubmit, path, send, session } from '../../core/api.js';
 import { useQuery } from '../../core/live.js';
 import { Button, Pending, Section, Time } from '../../ui/basics.js';
 import { ask, Field } from '../../ui/overlays.js';
@@ -22,7 +22,10 @@ export default function Notes({ project }) {
   const add = () => write('Add a note', '', (text) => send('POST', `${url}/notes`, { text, user: session.value.user }));
   return html`
     <div class="columns even">
-      <${Section} title="Description" actions=${isOwner() && html`<${Button} icon="edit" onClick=${edit}>Edit<//>`}>
+      <${Section}
+        title="Description"
+        actions=${mayChange({ project }) && html`<${Button} icon="edit" onClick=${edit}>Edit<//>`}
+      >
         ${
           description
             ? html`<${Markdown} text=${description} />`

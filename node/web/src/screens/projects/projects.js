@@ -1,13 +1,13 @@
 // The list of projects, and one project with its jobs and its notes.
 
 import { html } from '../../vendor/preact.js';
-import { get, path } from '../../core/api.js';
+import { get, maySubmit, path } from '../../core/api.js';
 import { count } from '../../core/format.js';
 import { useGet, useQuery } from '../../core/live.js';
-import { param, projectHref, useTitle } from '../../core/route.js';
+import { go, param, projectHref, useTitle } from '../../core/route.js';
 import { Button, Empty, PageHead, Pending, Table, Tabs, Time } from '../../ui/basics.js';
 import { NewJobButton } from '../../ui/job-actions.js';
-import { Command } from '../../ui/overlays.js';
+import { ask, Command, Field } from '../../ui/overlays.js';
 import { Jobs } from '../jobs/jobs.js';
 import { SavedViews } from '../jobs/view-options.js';
 import { Counts } from './counts.js';
@@ -20,9 +20,21 @@ export default function Projects({ parts: [name] }) {
   return name
     ? html`<${Project} name=${name} />`
     : html`
-        <${PageHead} title="Projects" />
+        <${PageHead} title="Projects"
+          >${maySubmit() && html`<${Button} icon="plus" onClick=${askForProject}>New project<//>`}<//
+        >
         <${List} />
       `;
+}
+
+function askForProject() {
+  ask({
+    title: 'New project',
+    text: 'A project exists from its first job or member. With a member, it is closed to all others.',
+    fields: html`<${Field} label="Name" name="name" required />`,
+    confirm: 'Go to its members',
+    run: ({ name }) => go(projectHref(name.trim(), { tab: 'members' })),
+  });
 }
 
 function Project({ name }) {

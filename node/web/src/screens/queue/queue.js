@@ -6,7 +6,7 @@ import { useGet } from '../../core/live.js';
 import { jobHref, param, setParams, useTitle } from '../../core/route.js';
 import { ErrorNotice, PageHead, Pending, Section, Segments, Table } from '../../ui/basics.js';
 import { WithJobNames } from '../../ui/job-names.js';
-import { headline } from '../now/capacity.js';
+import { headline, isReachable, nodeState } from '../now/capacity.js';
 import { fittingSpan, nameOf, needs, SPANS, startText, timeLeft } from './model.js';
 import { GpuTimeline } from './timeline.js';
 
@@ -17,6 +17,7 @@ const LEGEND = [
   ['held guess', 'The end is a guess'],
   ['reserved', 'Reserved'],
   ['planned', 'Expected'],
+  ['booked', 'Booked'],
 ];
 
 export default function Queue() {
@@ -67,7 +68,11 @@ function Name({ job, note }) {
 
 function Waiting({ waiting, waiting_count: total, more, now_unix_ms: now }) {
   const reason = (entry) => html`<${WithJobNames} text=${sentence(entry.reason)} />`;
-  const name = (entry) => html`<${Name} job=${entry.job} note=${entry.count > 1 && plural(entry.count, 'job')} />`;
+  const name = (entry) =>
+    html`<${Name} job=${entry.job} note=${entry.count > 1 && plural(entry.count, 'job')} /><small
+        class="narrow-only muted"
+        >${needs(entry)}. ${reason(entry)}</small
+      >`;
   const columns = [
     ['Turn', (entry) => entry.turn ?? (entry.is_ready ? 'later' : '–'), 'muted'],
     ['Job', name, 'grow queue-name'],
@@ -94,13 +99,21 @@ function holds({ gpus, are_gpus_known: isKnown, gpu_share_bytes: share, cpu_mill
 
 function Running({ running, running_count: total, now_unix_ms: now }) {
   const runsFor = ({ started_unix_ms: start }) => (start ? duration(now - start) : 'preparing');
+  const nodes = useGet('/nodes', 5000).data?.nodes ?? [];
+  const away = ({ node }) => nodes.find((it) => it.id === node.id && !isReachable(it));
+  const place = (entry) =>
+    away(entry) ? html`<span class="worse">${entry.node.name}: ${nodeState(away(entry))}</span>` : entry.node.name;
+  const name = (entry) => html`
+    <${Name} job=${entry.job} note=${entry.is_preemptible && 'preemptible'} />
+    <small class="narrow-only muted">${holds(entry)} on ${place(entry)}</small>
+  `;
   const columns = [
-    ['Job', ({ job, is_preemptible: yields }) => html`<${Name} job=${job} note=${yields && 'preemptible'} />`, 'grow'],
+    ['Job', name, 'grow'],
     ['User', ({ job }) => job.user],
-    ['Node', ({ node }) => node.name, 'wide'],
+    ['Node', place, 'wide'],
     ['Holds', holds, 'wide'],
     ['Running for', runsFor, 'number muted wide'],
-    ['Time left', timeLeft, 'number'],
+    ['Time left', (entry) => (away(entry) ? 'unknown' : timeLeft(entry)), 'number'],
   ];
   return html`
     <${Section} title="Running" note=${count(total)}>

@@ -1,12 +1,12 @@
 // The dialog that changes a schedule. While the user types, the node says what the pattern means.
 
 import { html, useState } from '../../vendor/preact.js';
-import { get, path, send } from '../../core/api.js';
-import { roughly, sentence } from '../../core/format.js';
+import { get, path } from '../../core/api.js';
+import { roughly } from '../../core/format.js';
 import { useQuery } from '../../core/live.js';
 import { Facts } from '../../ui/basics.js';
 import { Choice } from '../../ui/choice.js';
-import { ask, Field, toast } from '../../ui/overlays.js';
+import { ask, Field } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { joinWords, splitWords } from '../job/command.js';
 
@@ -53,15 +53,17 @@ export function askToEdit(url, schedule) {
       `
     }
   `;
-  async function run(values) {
-    const changed = job && { ...job, ...readResources(values), command: splitWords(values.command) };
-    const all = { pattern: values.pattern, timezone: values.timezone.trim(), overlap: values.overlap, job: changed };
-    // What is sent counts as a change, even if it is the same as before.
-    const changes = Object.entries(all).filter(
-      ([key, value]) => JSON.stringify(value) !== JSON.stringify(schedule[key]),
-    );
-    const { warning } = await send('PATCH', url, Object.fromEntries(changes));
-    if (warning) toast(sentence(warning), { isError: true });
+  function change(values, changed) {
+    const pick = (all) => Object.fromEntries(all.filter(([name]) => changed.has(name)).map(([, ...entry]) => entry));
+    const { cpu_milli: cpus, memory_bytes: memory, gpus } = job ? readResources(values) : {};
+    const ofJob = pick([
+      ['command', 'command', changed.has('command') && splitWords(values.command)],
+      ['cpus', 'cpu_milli', cpus],
+      ['memory', 'memory_bytes', memory],
+      ['gpus', 'gpus', gpus],
+    ]);
+    const settings = pick(['pattern', 'timezone', 'overlap'].map((name) => [name, name, values[name].trim()]));
+    return ['PATCH', url, { ...settings, job_changes: Object.keys(ofJob).length ? ofJob : undefined }];
   }
-  ask({ title: `Edit ${name}`, fields, confirm: 'Save', run, done: `Saved ${name}` });
+  ask({ title: `Edit ${name}`, fields, confirm: 'Save', change, done: `Saved ${name}` });
 }

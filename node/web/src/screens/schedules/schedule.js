@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { mayChange, path, send } from '../../core/api.js';
-import { count, exactTime, period, plural, roughly, sentence, sum } from '../../core/format.js';
+import { count, period, plural, roughly, sentence, sum } from '../../core/format.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
 import { go, jobHref, pipelineHref, useTitle } from '../../core/route.js';
@@ -121,8 +121,10 @@ function History({ history, next, url }) {
 function Settings({ job, command, overlap, node, state, catch_up_s: catchUp, jitter_s: jitter, ...schedule }) {
   const jobs = job ? [job] : (schedule.pipeline?.definition.steps.map((step) => step.job) ?? []);
   const checkout = jobs.find((job) => job.checkout)?.checkout;
+  const inZone = (unixMs) =>
+    `${new Date(unixMs).toLocaleString('sv', { timeZone: schedule.timezone })} in ${schedule.timezone}`;
   const facts = Object.entries({
-    'Code from': schedule.files_unix_ms && exactTime(schedule.files_unix_ms),
+    'Code from': schedule.files_unix_ms && inZone(schedule.files_unix_ms),
     Commit:
       checkout && html`<code>${checkout.commit.slice(0, 7)}</code>${checkout.is_dirty && ', with uncommitted changes'}`,
     Name: schedule.pipeline?.name,
@@ -132,8 +134,8 @@ function Settings({ job, command, overlap, node, state, catch_up_s: catchUp, jit
     'If a run has not ended': OVERLAPS[overlap],
     'A missed tick': catchUp ? `Runs up to ${period(catchUp)} late` : 'Is skipped',
     'Random delay': jitter && `Up to ${period(jitter)}`,
-    From: schedule.start_unix_ms && exactTime(schedule.start_unix_ms),
-    Until: schedule.end_unix_ms && exactTime(schedule.end_unix_ms),
+    From: schedule.start_unix_ms && inZone(schedule.start_unix_ms),
+    Until: schedule.end_unix_ms && inZone(schedule.end_unix_ms),
     'Next submitted by': state === 'active' && node,
   });
   return html`
@@ -167,6 +169,6 @@ function Actions({ url, schedule }) {
 }
 
 function askToRemove(url, name) {
-  const text = 'Its history is removed. Its jobs stay, and those that run continue. This cannot be undone.';
-  confirmRemoval(name, 'the schedule', text, () => send('DELETE', url).then(() => go('#/schedules')));
+  const text = 'Its history is removed. This cannot be undone.';
+  confirmRemoval(name, 'the schedule', text, { change: () => ['DELETE', url], after: () => go('#/schedules') });
 }

@@ -7,7 +7,7 @@ import { go } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { Choice } from '../../ui/choice.js';
 import { act, ask, confirmRemoval, confirmStop, copy, Field, Menu } from '../../ui/overlays.js';
-import { addRevision, Rollout } from './deploy.js';
+import { newRevision, Rollout } from './deploy.js';
 import { revisionName } from './model.js';
 
 export function Actions({ url, details }) {
@@ -48,13 +48,13 @@ export function Actions({ url, details }) {
 }
 
 function askToStop(url, { name }) {
-  const text = 'Its replicas finish their requests, and new requests fail. You can start it again.';
-  confirmStop(name, 'the service', text, () => send('PATCH', url, { stopped: true }));
+  const text = 'Its replicas finish their requests. You can start it again.';
+  confirmStop(name, 'the service', text, { change: () => ['PATCH', url, { stopped: true }] });
 }
 
 function askToRemove(url, { name }) {
-  const text = 'Its replicas stop, and its revisions are removed. Models and jobs stay. This cannot be undone.';
-  confirmRemoval(name, 'the service', text, () => send('DELETE', url).then(() => go('#/services')));
+  const text = 'Models and jobs stay. This cannot be undone.';
+  confirmRemoval(name, 'the service', text, { change: () => ['DELETE', url], after: () => go('#/services') });
 }
 
 function askToScale(url, { service, target_requests: target, idle_s: idle }) {
@@ -74,7 +74,7 @@ function askToScale(url, { service, target_requests: target, idle_s: idle }) {
       </div>
     `,
     confirm: 'Scale',
-    run: (values) => send('PATCH', url, Object.fromEntries(Object.entries(values).map(([key, text]) => [key, +text]))),
+    change: (values, changed) => ['PATCH', url, Object.fromEntries([...changed].map((key) => [key, +values[key]]))],
     done: `Scaling ${service.name}`,
   });
 }
@@ -91,15 +91,14 @@ function askToRollBack(url, { service, revisions }) {
       options=${[['', 'The one before the last update'], ...options]}
     />`,
     confirm: 'Roll back',
-    run: ({ to }) => send('POST', `${url}/rollback`, to ? { revision: Number(to) } : {}),
+    change: ({ to }) => ['POST', `${url}/rollback`, to ? { revision: Number(to) } : {}],
     done: `Rolling ${service.name} back`,
   });
 }
 
-function askToUpdate({ service, revisions: [{ models, job, source: text }] }) {
-  // Only the text names the projects of the models.
-  const references = text.endsWith(`${models.at(-1)}`) ? text.split(', ') : models;
-  const source = models.length
+function askToUpdate({ service, revisions }) {
+  const { references, job } = revisions.find((it) => it.percent || it.is_shadow) ?? revisions[0];
+  const source = references.length
     ? html`<${Field}
         label="Models"
         name="models"
@@ -108,14 +107,14 @@ function askToUpdate({ service, revisions: [{ models, job, source: text }] }) {
         required
       />`
     : html`<${Field} label="Id of a finished job" name="job" placeholder=${job} hint="Empty: the same files." />`;
-  const revisionOf = ({ models, job }) =>
-    models ? { models: models.trim().split(/[\s,]+/) } : { from_job: job.trim() };
+  const revisionOf = ({ models, job }, changed) =>
+    changed.has('models') ? { models: models.trim().split(/[\s,]+/) } : { from_job: job?.trim() };
   ask({
     title: `Add a revision to ${service.name}`,
     text: 'It starts beside the present one, with the same resources and limits.',
     fields: html`${source}<${Rollout} />`,
     confirm: 'Add the revision',
-    run: (values) => addRevision(service.name, revisionOf(values), values.rollout),
+    change: (values, changed) => newRevision(service.name, { revision: revisionOf(values, changed) }, values.rollout),
     done: 'Added the revision',
   });
 }

@@ -16,9 +16,10 @@ const ROLLOUTS = [
 
 export const Rollout = () => html`<${Choice} label="The new revision gets" name="rollout" options=${ROLLOUTS} />`;
 
-export function addRevision(name, revision, rollout) {
+/** The request that adds a revision. */
+export function newRevision(name, update, rollout) {
   const share = rollout === 'shadow' ? { shadow: true } : { canary_percent: Number(rollout) };
-  return send('POST', path`/services/${name}/revisions`, { revision, ...share });
+  return ['POST', path`/services/${name}/revisions`, { ...update, ...share }];
 }
 
 async function start(name, revision, settings) {
@@ -53,16 +54,20 @@ export async function askToDeploy(asset, { label, aliases }) {
   const model = fullName(asset);
   const reference = `${model}@${label}`;
   const services = (await get('/services')).services.filter(mayChange);
-  const runsIt = ({ source, project }) => source.startsWith(`${project === asset.project ? asset.name : model}@`);
+  const runsIt = ({ source, project }) =>
+    source.split(', ').some((one) => one.startsWith(`${project === asset.project ? asset.name : model}@`));
   const first = services.find(runsIt)?.name ?? '';
   const name = asset.name.toLowerCase().replace(/[^a-z0-9]+/g, '-');
   const revision = { models: [reference] };
+  const update = ({ target, rollout }) =>
+    target ? newRevision(target, { revision, keep_other_models: true }, rollout) : null;
   ask({
     title: `Deploy ${asset.name}@${label}`,
     fields: html`<${Target} services=${services} first=${first} name=${name} aliases=${aliases} />`,
     confirm: 'Deploy',
+    change: update,
     run({ target, name, rollout, alias }) {
-      if (target) return addRevision(target, revision, rollout).then(() => go(serviceHref(target)));
+      if (target) return send(...update({ target, rollout })).then(() => go(serviceHref(target)));
       return alias ? start(name, { models: [`${model}@${alias}`] }, { follow: true }) : start(name, revision);
     },
   });

@@ -2,12 +2,12 @@
 
 import { html, useState } from '../../vendor/preact.js';
 import { Key } from '../../charts/timeline.js';
-import { mayChange, send } from '../../core/api.js';
+import { mayChange } from '../../core/api.js';
 import { sentence, sum } from '../../core/format.js';
 import { assetHref, hrefWith, param } from '../../core/route.js';
 import { Button, Notice, Section, Table, Time } from '../../ui/basics.js';
 import { WithJobNames } from '../../ui/job-names.js';
-import { act } from '../../ui/overlays.js';
+import { ask } from '../../ui/overlays.js';
 import { useJobColumns } from '../versions/results.js';
 import { colorOf, errorPercent, latency, rate, revisionName, withShare } from './model.js';
 
@@ -48,16 +48,18 @@ export function Revisions({ url, service, revisions }) {
   const { metrics } = useJobColumns(rows, 1, { hasSteps: true });
   const total = sum(revisions, ({ number }) => shares[number]);
   const isChanged = revisions.some(({ number, percent }) => shares[number] !== percent);
-  function store(all) {
+  const change = (all) => {
     const traffic = Object.entries(all).map(([revision, percent]) => ({ revision: Number(revision), percent }));
-    return send('PATCH', url, { traffic: traffic.filter(({ percent }) => percent > 0) });
-  }
+    return ['PATCH', url, { traffic: traffic.filter(({ percent }) => percent > 0) }];
+  };
   const apply = () =>
-    act(
-      () => store(shares).then(() => setDraft(null)),
-      'Applied the shares',
-      () => store(applied),
-    );
+    ask({
+      title: `Apply the shares of ${service.name}?`,
+      confirm: 'Apply the shares',
+      change: () => change(shares),
+      after: () => setDraft(null),
+      done: 'Applied the shares',
+    });
   const mayEdit = mayChange(service) && revisions.length > 1;
   const share = (revision) => html`
     <${Share}

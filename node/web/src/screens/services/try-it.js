@@ -38,11 +38,13 @@ export function TryIt({ url, service, entrypoints, revisions, replicas }) {
   const textOf = (parameter) => state.texts[parameter.name] ?? exampleText(parameter);
   const path = entrypoint ? `/${name}` : (state.path ?? '/');
   const body = entrypoint ? bodyOf(entrypoint.parameters, textOf) : state.body.trim();
+  const running = revisions.filter(({ number }) => replicas.some((it) => isLive(it) && it.revision === number));
+  const revision = running.some(({ number }) => number === Number(state.revision)) ? state.revision : '';
   async function submit(event) {
     event.preventDefault();
     if (body && parse(body) === undefined) return change({ error: 'This is not JSON. Check the brackets and commas.' });
     change({ isBusy: true });
-    const result = await send('POST', `${url}/calls`, { path, body, revision: Number(state.revision) || null }).then(
+    const result = await send('POST', `${url}/calls`, { path, body, revision: Number(revision) || null }).then(
       (response) => ({ response, error: null }),
       (error) => ({ response: null, error: error.message }),
     );
@@ -71,7 +73,6 @@ export function TryIt({ url, service, entrypoints, revisions, replicas }) {
     />
   `;
   const routes = [...entrypoints.map(({ name }) => [name, `POST /${name}`]), [OTHER, 'Another path']];
-  const running = revisions.filter(({ number }) => replicas.some((it) => isLive(it) && it.revision === number));
   const targets = [
     ['', 'By share'],
     ...running.map(({ number, source }) => [number, `${revisionName(number)}, ${source}`]),
@@ -89,7 +90,7 @@ export function TryIt({ url, service, entrypoints, revisions, replicas }) {
     <form class="stack try" onSubmit=${submit} onKeyDown=${onKeyDown}>
       <div class="row">
         ${entrypoints.length > 0 && choice('Route', 'name', routes, name)}
-        ${choice('Revision', 'revision', targets, state.revision)}
+        ${choice('Revision', 'revision', targets, revision)}
       </div>
       ${entrypoint?.description && html`<p class="muted">${entrypoint.description}</p>`}
       ${entrypoint ? entrypoint.parameters.map(argument) : free}
@@ -101,7 +102,7 @@ export function TryIt({ url, service, entrypoints, revisions, replicas }) {
     </form>
   `;
   const code = () => html`
-    <${Command} text=${CODES[view]({ url: service.url + path, body, revision: state.revision })} />
+    <${Command} text=${CODES[view]({ url: service.url + path, body, revision })} />
     <p class="hint">
       This works on any node.
       ${service.public && html`Other machines also send <code>Authorization: Bearer TOKEN</code>.`}
@@ -114,8 +115,6 @@ export function TryIt({ url, service, entrypoints, revisions, replicas }) {
 }
 
 function Response({ status, body, revision, duration_ms: took }) {
-  const [showsJson, setShowsJson] = useState(false);
-  const toggle = () => setShowsJson(!showsJson);
   const scores = status < 400 && scoresOf(parse(body));
   const facts = html`
     <span class=${status < 400 ? 'muted' : 'worse'}>
@@ -131,13 +130,9 @@ function Response({ status, body, revision, duration_ms: took }) {
   `;
   return html`
     <${Section} title="Response" actions=${facts}>
-      ${
-        scores && !showsJson
-          ? html`<div class="scores">${scores.map(score)}</div>`
-          : html`<pre class="response" tabindex="0">${indented(body.slice(0, SHOWN_MAX))}</pre>`
-      }
+      <pre class="response" tabindex="0">${indented(body.slice(0, SHOWN_MAX))}</pre>
       ${body.length > SHOWN_MAX && html`<p class="hint">This is only the beginning of the response.</p>`}
-      ${scores && html`<button class="link" onClick=${toggle}>Show as ${showsJson ? 'bars' : 'JSON'}</button>`}
+      ${scores && html`<div class="scores">${scores.map(score)}</div>`}
     <//>
   `;
 }

@@ -20,7 +20,7 @@ export function Handover({ node }) {
   if (!data) return html`<${Pending} error=${error} />`;
   return html`
     <${ErrorNotice} error=${error} />
-    ${handoverNotes(node.name, data).map(([kind, text]) => html`<${Notice} kind=${kind}>${text}<//>`)}
+    ${handoverNotes(node.name, data, node.accepting === 'draining').map(([kind, text]) => html`<${Notice} kind=${kind}>${text}<//>`)}
     ${data.at_risk.length > 0 && html`<${List} columns=${ITEM_COLUMNS} rows=${data.at_risk} step=${4} />`}
   `;
 }

@@ -27,9 +27,13 @@ export const room = (node) => Math.max(0, Math.min(node.free_bytes, (node.max_by
 export function handoverNotes(
   name,
   { is_reachable: isReachable, copying, last_copies: last, too_few: few, no_copy: none },
+  isDraining = true,
 ) {
   const notes = [
-    copying.items && ['info', `Other nodes are still copying ${amount(copying)} from ${name}.`],
+    copying.items && [
+      'info',
+      `Other nodes ${isDraining ? 'are still copying' : 'will first copy'} ${amount(copying)} from ${name}.`,
+    ],
     last.items && ['failed', `Only ${name} has ${amount(last)}.`],
     none.items > last.items && ['failed', `Without ${name}, ${have(none)} no copy.`],
     few.items && ['warning', `Without ${name}, ${have(few)} too few copies.`],

@@ -1,7 +1,7 @@
 // Whether the stored files are safe, and who uses the space. It shows the same as `fnode storage`.
 
 import { html } from '../../vendor/preact.js';
-import { get, isAdmin, send } from '../../core/api.js';
+import { get, isAdmin, isOwner, send } from '../../core/api.js';
 import { bytes, capitalized, count, plural, sentence, sum } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { useTitle } from '../../core/route.js';
@@ -36,7 +36,7 @@ export default function Storage() {
       lead="Each item should have ${copies(report.copies)}. The files take ${used} on ${nodes}."
     >
       <${Button} icon="again" onClick=${countAgain}>Count again<//>
-      ${isAdmin() && html`<${Button} kind="primary" onClick=${check}>Check now<//>`}
+      ${isOwner() && html`<${Button} kind="primary" onClick=${check}>Check now<//>`}
     <//>
     <${ErrorNotice} error=${error} />
     ${

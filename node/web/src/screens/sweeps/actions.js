@@ -46,7 +46,7 @@ export function Actions({ sweep }) {
 function askToStop(sweep) {
   const text =
     'Running trials are stopped, and no further trial starts. Results stay, and you can resume the sweep later.';
-  confirmStop(sweepName(sweep), 'the sweep', text, () => control(sweep, 'stop'));
+  confirmStop(sweepName(sweep), 'the sweep', text, { run: () => control(sweep, 'stop') });
 }
 
 function askToRepeat(sweep) {

@@ -148,7 +148,7 @@ export function exportTable(sweep, trials) {
   return [
     [...fields, ...parameters.map(({ column }) => column)],
     ...trials.map((trial) => [
-      ...fields.map((field) => trial[field]),
+      ...fields.map((field) => (field === 'value' && trial.not_finite ? { f: trial.not_finite } : trial[field])),
       ...parameters.map(({ name }) => cell(trial.params[name])),
     ]),
   ];

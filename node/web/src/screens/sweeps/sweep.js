@@ -176,7 +176,7 @@ function Space({ parameters, constraints, objective }) {
     ...parameters.map(({ name, range, when }) => [name, range + (when && `, if ${when}`)]),
     ...constraints.map((text) => ['constraint', html`<code>${text}</code>`]),
   ];
-  const note = objective ? `charts appear when a trial has logged ${objective.metric}` : 'this sweep has no metric';
+  const note = objective ? `charts appear when a trial has a finite ${objective.metric}` : 'this sweep has no metric';
   return (
     facts.length > 0 &&
     html`

@@ -35,7 +35,7 @@ const COLUMNS = [
   ['User', (sweep) => sweep.user, 'wide'],
   ['Method', method, 'muted wide'],
   ['Best', best, 'number'],
-  ['Trials', ({ trials }) => `${count(endedCount(trials))} of ${count(trials.total)}`, 'number'],
+  ['Trials', ({ trials }) => `${count(endedCount(trials) - trials.stopped)} of ${count(trials.total)}`, 'number'],
   ['', ({ trials }) => html`<${BudgetBar} trials=${trials} />`, 'wide'],
   ['Time', (sweep) => (sweep.state === 'paused' ? 'paused' : timeText(sweep)), 'muted wide'],
   ['Submitted', (sweep) => html`<${Time} at=${sweep.submitted_unix_ms} />`, 'number muted wide'],

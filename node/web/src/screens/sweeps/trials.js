@@ -75,10 +75,12 @@ function columnsOf(sweep, trials, curveOf) {
     </span>
   `;
   const result = (trial) =>
-    trial.value !== null &&
-    html`<${trial.number === sweep.best?.number ? 'b' : 'span'} title=${value(trial.value, 15)}
-      >${metric(trial.value)}<//
-    >`;
+    trial.not_finite
+      ? html`<span class="worse">${metric({ f: trial.not_finite })}</span>`
+      : trial.value !== null &&
+        html`<${trial.number === sweep.best?.number ? 'b' : 'span'} title=${value(trial.value, 15)}
+          >${metric(trial.value)}<//
+        >`;
   function parameterColumn({ name }) {
     const isNumber = trials.some((trial) => typeof trial.params[name] === 'number');
     const items = trials.map((trial) => trial.params[name]);

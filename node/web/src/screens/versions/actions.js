@@ -2,10 +2,10 @@
 
 import { html } from '../../vendor/preact.js';
 import { mayChange, maySubmit, path, send } from '../../core/api.js';
-import { capitalized, plural } from '../../core/format.js';
+import { plural } from '../../core/format.js';
 import { assetHref, fullName, go } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
-import { act, ask, copy, Field, Menu, toast } from '../../ui/overlays.js';
+import { act, ask, copy, Field, Menu } from '../../ui/overlays.js';
 import { askToDeploy } from '../services/deploy.js';
 
 const isOwn = (asset) => !asset.registry && mayChange({ user: asset.owner });
@@ -44,9 +44,10 @@ function edit({ name, description, tags }, url) {
       <${Field} label="Tags" name="tags" value=${tags.join(', ')} hint="Separated by commas." />
     `,
     confirm: 'Save',
-    run({ description, tags }) {
+    run({ description, tags }, changed) {
       const names = tags.split(',').map((tag) => tag.trim());
-      return send('PATCH', url, { description, tags: names.filter(Boolean) });
+      const all = Object.entries({ description, tags: names.filter(Boolean) });
+      return send('PATCH', url, Object.fromEntries(all.filter(([name]) => changed.has(name))));
     },
   });
 }
@@ -69,14 +70,11 @@ function remove(asset, label) {
   const reference = fullName(asset) + selector;
   ask({
     title: `Remove ${name}${selector}?`,
-    text: 'Its files and aliases are removed for everybody. This cannot be undone.',
+    text: 'Its files are removed for everybody. This cannot be undone.',
     confirm: `Remove ${plural(isAll ? versions : 1, 'version')}`,
     isDangerous: true,
-    async run() {
-      const { done } = await send('DELETE', path`/${kind}s/${reference}`);
-      toast(capitalized(done));
-      go(isAll ? `#/${kind}s` : assetHref(asset));
-    },
+    change: () => ['DELETE', path`/${kind}s/${reference}`],
+    after: () => go(isAll ? `#/${kind}s` : assetHref(asset)),
   });
 }
 

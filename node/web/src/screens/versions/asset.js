@@ -66,7 +66,7 @@ export function Asset({ kind, name }) {
       <div class="sections">
         <${Versions} ...${data} />
         <${Lineage} graph=${versionGraph(data)} />
-        ${data.made_by && html`<${Origin} id=${data.made_by.id} hasFirst />`}
+        ${data.made_by && !data.made_by.is_deleted && html`<${Origin} id=${data.made_by.id} hasFirst />`}
         <${Files} url=${url} version=${version} />
         ${(data.uses > 0 || kind === 'dataset') && html`<${Users} ...${data} />`}
       </div>
@@ -153,7 +153,7 @@ function versionFacts({ version, held_by: holders }) {
   ];
 }
 
-function Maker({ id, command, commit, is_dirty, params, metric_summaries: metrics }) {
+function Maker({ id, is_deleted: isDeleted, command, commit, is_dirty, params, metric_summaries: metrics }) {
   const results = Object.keys(metrics).sort(byImportance);
   const result = (name) => [name, html`<${Statistics} of=${metrics[name]} />`];
   const facts = [
@@ -163,7 +163,7 @@ function Maker({ id, command, commit, is_dirty, params, metric_summaries: metric
     ...sortedParams(Object.entries(params), command).map(([name, item]) => [name, value(item, 6)]),
     ...results.slice(METRICS_MAX).map(result),
   ];
-  const actions = html`<a class="link" href=${jobHref(id)}>Open the job</a>`;
+  const actions = isDeleted ? 'The job was deleted' : html`<a class="link" href=${jobHref(id)}>Open the job</a>`;
   return html`<${Section} title="How it was made" actions=${actions}><${Facts} facts=${facts} limit=${10} /><//>`;
 }
 

@@ -11,13 +11,13 @@ import { act, ask, Command, Field } from '../../ui/overlays.js';
 const EVENTS = ['started', 'completed', 'failed', 'stopped', 'storage', 'alert'];
 const FORMATS = { slack: 'Slack', teams: 'Teams', json: 'JSON' };
 
-const put = ({ name, ...hook }) => send('PUT', path`/webhooks/${name}`, hook);
+const add = ({ name, ...hook }) => send('POST', path`/webhooks/${name}`, hook);
 const test = ({ name }) => act(() => send('POST', path`/webhooks/${name}/test`), `Sent a test message to ${name}`);
 const remove = (hook) =>
   act(
     () => send('DELETE', path`/webhooks/${hook.name}`),
     `Removed ${hook.name}`,
-    () => put(hook),
+    () => add(hook),
   );
 
 const COLUMNS = [
@@ -89,7 +89,11 @@ function edit({ name, url, project, user, format = 'slack', events = ['completed
       <${Field} label="User" name="user" placeholder="all" value=${user} />
     </div>
   `;
-  const run = ({ name, url, format, project, user, ...checked }) =>
-    put({ name, url, format, project, user, events: Object.keys(checked) });
+  function run({ name: newName, url, format, project, user, ...checked }, changed) {
+    const hook = { url, format, project, user, events: Object.keys(checked) };
+    if (!name) return add({ name: newName, ...hook });
+    const isChanged = ([field]) => (field === 'events' ? EVENTS : [field]).some((input) => changed.has(input));
+    return send('PATCH', path`/webhooks/${name}`, Object.fromEntries(Object.entries(hook).filter(isChanged)));
+  }
   ask({ title: name ? `Edit ${name}` : 'Add a webhook', fields, confirm: 'Save', run });
 }

@@ -132,14 +132,15 @@ function askToMove(workspace) {
 
 function askToStop(workspace) {
   const text = 'Its files and packages are saved. Its programs and kernels end, so their variables are lost.';
-  confirmStop(workspace.name, 'the workspace', text, () => post(workspace, 'stop'));
+  confirmStop(workspace.name, 'the workspace', text, { run: () => post(workspace, 'stop') });
 }
 
 function askToRemove({ name }) {
   const text = 'All its files and saves are deleted. This cannot be undone.';
-  confirmRemoval(name, 'the workspace', text, () =>
-    send('DELETE', path`/workspaces/${name}`).then(() => go('#/workspaces')),
-  );
+  confirmRemoval(name, 'the workspace', text, {
+    run: () => send('DELETE', path`/workspaces/${name}`),
+    after: () => go('#/workspaces'),
+  });
 }
 
 export function Actions({ workspace }) {

@@ -199,6 +199,9 @@ impl PeerEvidence {
     #[must_use]
     pub fn problem(&self, now: Timestamp, seen: &NodeView) -> Option<Problem> {
         let Some(cause) = self.cause(now, seen) else { return Problem::reported_by(seen) };
+        if cause == Cause::Unresponsive && seen.capacity.facts.contains_key(JOURNAL_FACT) {
+            return Problem::reported_by(seen);
+        }
         let is_silent = matches!(cause, Cause::Blocked(obstacle) if obstacle.is_silence());
         Some(Problem { cause, address: self.address.clone(), earlier_stop: self.stop_reason.filter(|_| is_silent) })
     }

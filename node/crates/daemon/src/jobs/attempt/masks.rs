@@ -58,7 +58,7 @@ pub(crate) fn remove_orphans(home: &Home) {
 
 pub(crate) fn load(home: &Home, attempt: AttemptId) -> io::Result<Masks> {
     match std::fs::read_to_string(path(home, attempt)) {
-        Ok(text) => Ok(Masks::new([text.as_str()])),
+        Ok(text) => Ok(Masks::parse(&text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Masks::default()),
         Err(error) => Err(error),
     }

@@ -192,6 +192,15 @@ impl LocalAttempts {
         true
     }
 
+    /// Ends the attempts without a process as on a full disk, so that their jobs wait for any node.
+    pub(crate) fn give_back_unstarted(&mut self, inputs: &mut Vec<Input>) {
+        let unstarted = Vec::from_iter(self.table.iter().filter(|(_, live)| live.stage.is_preparing()).map(|it| *it.0));
+        for attempt in unstarted {
+            self.discard(attempt);
+            inputs.push(Input::Unprepared { attempt, why: Box::new(proto::model::job::StartFailure::DiskFull) });
+        }
+    }
+
     /// The longest grace period of all attempts.
     pub(crate) fn longest_grace(&self) -> Duration {
         self.table.values().map(|live| live.run.spec.options.grace()).max().unwrap_or_default()

@@ -79,6 +79,7 @@ fn no_checkpoint(training: JobId) -> StartFailure {
 
 /// The outputs of a completed training can be newer than its last checkpoint.
 async fn of_outputs(jobs: &Jobs, spec: &GroupSpec, record: &JobRecord) -> Result<Option<EvaluatedSave>, NodeError> {
+    let record = &*record.without_dropped();
     let end = record.counted().and_then(|(_, attempt)| attempt.finished.as_deref());
     let end = end.filter(|_| record.state() == JobState::Completed);
     let Some((end, outputs)) = end.and_then(|end| Some((end, end.outputs?))) else { return Ok(None) };
@@ -102,7 +103,9 @@ async fn of_outputs(jobs: &Jobs, spec: &GroupSpec, record: &JobRecord) -> Result
 }
 
 async fn of_checkpoint(jobs: &Jobs, spec: &GroupSpec, record: &JobRecord) -> Result<Option<EvaluatedSave>, NodeError> {
-    let Some(newest) = rules::checkpoint::known(spec, record).first().copied() else { return Ok(None) };
+    let Some(newest) = rules::checkpoint::known(spec, &record.without_dropped()).first().copied() else {
+        return Ok(None);
+    };
     let (all, mut unix_ns) = (jobs.replication.fetch_manifest(newest.bundle.manifest).await?, BTreeMap::new());
     if let Some((content, size)) = bundle::file(&all, TIMES) {
         jobs.replication.fetch_blob(content, size).await?;

@@ -37,9 +37,8 @@ impl JobValues {
             None => None,
         };
         let of_shell = shell.iter().flat_map(|shell| shell.values.iter().filter(|it| !shell.shown.contains(it.0)));
-        let credentials = of_shell.filter_map(|(name, value)| credential_in(name, value));
         let of_secrets = secrets.iter().flat_map(|(name, value)| [Some(value.as_str()), credential_in(name, value)]);
-        let all = Masks::new(of_secrets.flatten().chain(credentials));
+        let all = Masks::new(of_secrets.flatten(), of_shell.map(|(name, value)| (name.as_str(), value.as_str())));
         masks::store(&run.context.home, run.attempt, &all, !secrets.is_empty()).map_err(|error| system(&error))?;
         Ok(Self { secrets, shell })
     }

@@ -387,7 +387,7 @@ fn linked(jobs: &Jobs, input: &StepInput, member: Member, outputs: Option<Conten
 }
 
 pub(crate) fn outputs(job: &JobRecord) -> Option<ContentId> {
-    Some(job.counted()?.1.finished.as_ref()?.intact_outputs()?.manifest)
+    Some(job.without_dropped().counted()?.1.finished.as_ref()?.intact_outputs()?.manifest)
 }
 
 /// The outputs of a job of the group of `source`, without the private files of others than `user`.

@@ -20,6 +20,7 @@ impl Jobs {
     /// # Errors
     /// The disk is full.
     pub async fn results(&self, spec: &GroupSpec, record: &JobRecord) -> Result<Option<BundleRef>, NodeError> {
+        let record = &*record.without_dropped();
         let outputs = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.intact_outputs());
         if !matches!(record.state(), JobState::Failed | JobState::Stopped) || !spec.keep_outputs {
             return Ok(outputs);

@@ -42,6 +42,12 @@ pub(crate) struct Noted {
     pub(crate) is_lever: bool,
     /// For the caller: what the names in the request meant, and other notes.
     pub(crate) names: BTreeSet<String>,
+    /// These three belong to `preview.rs`.
+    pub(crate) effects: Vec<String>,
+    pub(crate) is_preview: bool,
+    pub(crate) has_previewed: bool,
+    /// What the handler has done, in its own words.
+    pub(crate) done: String,
 }
 
 impl Rights {
@@ -78,7 +84,10 @@ impl Rights {
             "page".clone_into(&mut via);
         }
         let project = home.or_else(|| actor.project.clone()).unwrap_or_default();
-        let names = NameContext { user: actor.user.clone(), project, ..NameContext::default() };
+        // People who share the node's account tell their names apart, also in the web UI.
+        let named = person.filter(|_| actor.node_account.is_some() && policy.acts_for_all(&actor));
+        let user = named.map_or(&actor.user, |person| &person.user).clone();
+        let names = NameContext { user, project, ..NameContext::default() };
         Ok(Self { policy, actor, via, token, from_token, caller: caller.clone(), names, noted: Mutex::default() })
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::corrections::CorrectedJob;
+use super::dropping::DropPlan;
 use crate::auth::blocking::blocking;
 use crate::describe::cached_run::NAME_TAG;
 use crate::describe::{self, Names};
@@ -12,6 +13,7 @@ use crate::experiments::ExperimentReader;
 use crate::lookup::parts::{later_rounds, rounds};
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::mlflow::check_unregistered;
+use crate::preview;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{JobLine, MarkRequest, StopQuery};
@@ -78,19 +80,30 @@ pub(crate) async fn delete(node: NodeHandle, Path(id): Path<String>) -> ApiResul
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
     }
     let handle = node.clone();
-    let events = blocking(move || deletion(&handle, id)).await?;
+    let (jobs, events) = blocking(move || deletion(&handle, id)).await?;
+    let mut copies = DropPlan::default();
+    copies.add_unused_copies(&node, &jobs, node.cleanup().written_by(jobs.clone()).await?).await?;
+    preview::end()?;
     node.write_all(events).await?;
+    copies.write(&node).await?;
     let text = format!("job {id} was deleted; it is erased from all disks within an hour, or now with: fnode gc");
     Ok(done("delete", To::Job(id), text))
 }
 
-/// The events that delete a job with its parts and those that it resumes, or a sweep with its rounds. Blocks.
-fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
+/// A job with its parts and those that it resumes, or a sweep with its rounds, and the events that delete them. Blocks.
+fn deletion(node: &NodeHandle, id: JobId) -> Result<(Vec<JobId>, Vec<Event>), ApiError> {
     let mut whole = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).chain(resumed_by(node, id)?);
     whole.try_for_each(|job| check_unregistered(node, job))?;
     let jobs = deleted_with(node, id)?;
     let marks = jobs.iter().rev().map(|&job| Event::Marked { job, mark: Mark::Deleted });
-    Ok(marks.chain(crate::evaluations::reopening(node, jobs.iter().copied())?).collect())
+    let (versions, kept) = crate::versions::describe::keeping_makers(node, &jobs)?;
+    let others = Vec::from_iter(jobs[1..].iter().map(ToString::to_string));
+    preview::effect_on(&others, "other job", ["goes with it", "go with it"]);
+    let keeps = "the parameters and metrics, but not the code and the log";
+    preview::effect_on(&versions, "version", [&format!("keeps {keeps}"), &format!("keep {keeps}")]);
+    let events =
+        kept.into_iter().chain(marks).chain(crate::evaluations::reopening(node, jobs.iter().copied())?).collect();
+    Ok((jobs, events))
 }
 
 /// The earlier jobs of the experiment that `id` ends, as far as no other job continues them. Blocks.
@@ -161,6 +174,10 @@ pub(crate) async fn mark(
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "a backup may have them: fnode restore --job").into());
     }
     let texts: Vec<String> = new_name.into_iter().chain(marks.iter().map(mark_text)).chain(of_corrections).collect();
+    if preview::is_asked() {
+        preview::effect(format!("the job is {}", texts.join(", ")));
+    }
+    preview::end()?;
     let marks = [renaming, marks].concat();
     if !corrections.is_empty() {
         node.write_all(corrections).await?;

@@ -14,7 +14,7 @@ use super::compared_files::{FileDifferences, SubmittedBy, by_step};
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, ValidQuery};
 use crate::experiments::Experiment;
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 use crate::writers::WriterIndex;
 
 /// Maximum number of steps of a pipeline whose files and options are compared.

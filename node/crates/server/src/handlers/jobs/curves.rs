@@ -55,7 +55,13 @@ async fn of_experiment(node: &NodeHandle, id: &str, request: &CurvesRequest) -> 
         let Some((job, name)) = pipeline.curves.get(key) else { continue };
         let one = CurvesRequest { jobs: Vec::new(), keys: vec![name.clone()], ..*request };
         let found = curves_of(node, &job.to_string(), &one).await?;
-        curves.extend(found.into_iter().map(|curve| Curve { job: id.to_owned(), key: key.clone(), ..curve }));
+        let source = || Some([job.to_string(), name.clone()]);
+        curves.extend(found.into_iter().map(|curve| Curve {
+            job: id.to_owned(),
+            key: key.clone(),
+            source: source(),
+            ..curve
+        }));
     }
     Ok(curves)
 }

@@ -7,12 +7,13 @@ use axum::Json;
 use daemon::{NodeError, unix_ms};
 
 use super::{ListContext, look};
+use crate::Api;
 use crate::auth::blocking::blocking;
 use crate::describe;
 use crate::error::{ApiResult, ValidQuery};
 use crate::lookup::view;
+use crate::search::JobIndex;
 use crate::search::ended_groups;
-use crate::state::RouterState;
 
 const LATEST_MAX: usize = 6;
 const FAILURES_MAX: usize = 5;
@@ -20,10 +21,7 @@ const FAILURES_WITHIN_MS: u64 = 7 * 24 * 3_600_000;
 /// Maximum number of older groups with a failed job that are read. Not each of them has failed as a whole.
 const CANDIDATES_MAX: usize = 50;
 
-pub(crate) async fn list(
-    RouterState { api, index, .. }: RouterState,
-    ValidQuery(query): ValidQuery<EndedQuery>,
-) -> ApiResult<JobPage> {
+pub(crate) async fn list(api: Api, index: JobIndex, ValidQuery(query): ValidQuery<EndedQuery>) -> ApiResult<JobPage> {
     let (view, names) = view(&api.node).await?;
     let seeing = ListContext { preparing: describe::preparing(&view), view, names };
     let ended = ended_groups(&index, query.failures_of).await?;

@@ -17,7 +17,7 @@ use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::experiments::{Experiment, ExperimentReader, joined_id};
 use crate::lookup::{job_id, no_job, view};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 use crate::writers::WriterIndex;
 
 /// Maximum number of differences in a change.

@@ -18,8 +18,8 @@ use super::stop_user;
 use crate::auth::rights::note_lever;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::routes::Right::{Admin, AnyUser, JobUser};
-use crate::routes::Route;
+use crate::route::Right::{Admin, AnyUser, JobUser};
+use crate::route::Route;
 
 #[rustfmt::skip]
 pub(crate) fn routes() -> Vec<Route> {

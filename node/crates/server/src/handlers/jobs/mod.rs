@@ -7,6 +7,7 @@ mod corrections;
 pub(crate) mod current;
 pub(crate) mod curves;
 pub(crate) mod directory;
+mod dropping;
 pub(crate) mod edit;
 pub(crate) mod ended;
 mod experiments;
@@ -39,6 +40,7 @@ use rules::storage::output_replication::JobArtifacts;
 use tokio::time::Instant;
 
 use super::projects;
+use crate::Api;
 use crate::auth::blocking::blocking;
 use crate::columns::order::{Cursor, SortOrder};
 use crate::describe::{self, Names};
@@ -48,6 +50,7 @@ use crate::lookup::{has_ended, job_id, job_records, node_id, view};
 use crate::mlflow::linked_jobs;
 use crate::page_size::{LIMIT_MAX, limit};
 use crate::reasons::add_reasons;
+use crate::search::JobIndex;
 use crate::state::RouterState;
 use api::error::ErrorBody;
 use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, OneJobQuery, WaitQuery};
@@ -118,14 +121,14 @@ impl Seen {
 }
 
 /// The routes that trace and compare the results of jobs.
-pub(crate) fn result_routes() -> impl Iterator<Item = crate::routes::Route> {
-    origin::routes().into_iter().chain([compare::route(), results::route()]).chain(experiments::routes())
+pub(crate) fn result_routes() -> impl Iterator<Item = crate::route::Route> {
+    origin::routes()
+        .into_iter()
+        .chain([compare::route(), results::route(), dropping::route()])
+        .chain(experiments::routes())
 }
 
-pub(crate) async fn list(
-    RouterState { api, index, .. }: RouterState,
-    ValidQuery(mut query): ValidQuery<JobQuery>,
-) -> ApiResult<JobPage> {
+pub(crate) async fn list(api: Api, index: JobIndex, ValidQuery(mut query): ValidQuery<JobQuery>) -> ApiResult<JobPage> {
     let is_current = query.current != 0;
     let behind = if is_current { api.node.replication().catch_up().await? } else { Vec::new() };
     let (mut view, names) = view(&api.node).await?;

@@ -18,7 +18,7 @@ use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::handlers::blobs::content_id;
 use crate::lookup::{job_id, job_records};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 use crate::versions::describe::{history_of, readable_job};
 use crate::writers::{IndexCoverage, SoughtFile, WRITERS_MAX, WriterIndex, WriterPreference};
 

@@ -14,11 +14,12 @@ use metrics::{PointRange, Reduction};
 use proto::model::statistic::Statistic;
 use serde_json::Value;
 
+use crate::Api;
 use crate::configurations::{self, ConfigurationRuns, Configurations};
 use crate::error::{ApiResult, ValidJson};
 use crate::experiments::Experiment;
-use crate::routes::{Right, Route};
-use crate::state::RouterState;
+use crate::route::{Right, Route};
+use crate::search::JobIndex;
 
 /// Number of curves that are read at the same time.
 const CURVES_AT_ONCE: usize = 8;
@@ -32,10 +33,7 @@ pub(super) fn route() -> Route {
         .gives::<ResultsTable>()
 }
 
-async fn results(
-    RouterState { api, index, .. }: RouterState,
-    ValidJson(request): ValidJson<ResultsRequest>,
-) -> ApiResult<ResultsTable> {
+async fn results(api: Api, index: JobIndex, ValidJson(request): ValidJson<ResultsRequest>) -> ApiResult<ResultsTable> {
     let ResultsRequest { project, filter, mut metrics, at, over } = request;
     let at = match Statistic::split(&at) {
         (None, "") => None,

@@ -162,6 +162,8 @@ pub(crate) async fn rerun(
     spec.user = acting_user::of_request(&caller).await?;
     require_own_function(&spec, &submitted.spec.user)?;
     check_secrets(&node, &caller, &spec).await?;
+    crate::params::warnings(&spec).into_iter().for_each(crate::preview::effect);
+    crate::preview::end()?;
     let resumed = spec.options.resume.as_ref().map(|resume| resume.job);
     let mut response = accept(&node, repeats::request_id(), spec, &view, &names).await?;
     if let Some((earlier, later)) = resumed.zip(response.id.parse().ok()) {
@@ -248,6 +250,9 @@ async fn resume_of(
         && let Ok((_, Some(theirs))) = job_records(node, origin).await
     {
         (id, record) = (origin, theirs);
+    }
+    if !record.smaller_bundles().is_empty() {
+        return Err(refuse("has lost outputs that a user has deleted", "leave out --resume".to_owned()));
     }
     let mut checkpoints = rules::checkpoint::known(spec, &record);
     if record.state() == proto::JobState::Completed {

@@ -26,7 +26,7 @@ use crate::auth::rights;
 use crate::auth::rights::{Level, Rights};
 use crate::error::ApiError;
 use crate::lookup::{self, job_id, job_records};
-use crate::routes::{Right, Route};
+use crate::route::{Right, Route};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
 /// only if they are refused.
@@ -58,6 +58,9 @@ pub(crate) struct Access {
 pub(crate) struct Found {
     method: String,
     right: Right,
+    pub(crate) has_preview: bool,
+    /// What the route does, for people.
+    pub(crate) summary: &'static str,
     area: Area,
     /// Path of the route, with parameters in braces.
     path: String,
@@ -262,10 +265,18 @@ fn forbidden(caller: &Caller) -> ApiError {
 /// A router that does not call handlers, but returns the route that it found.
 fn finder(table: Vec<Route>) -> Router {
     let mut routes = Router::new();
-    for Route { method, prefix, path: below, right, .. } in table {
+    for Route { method, prefix, path: below, right, has_preview, summary, .. } in table {
         let path = format!("{prefix}{below}");
         let area = area(below).unwrap_or(Area::Shared);
-        let found = Found { method: method.to_string(), right, area, path: path.clone(), values: Vec::new() };
+        let found = Found {
+            method: method.to_string(),
+            right,
+            has_preview,
+            summary,
+            area,
+            path: path.clone(),
+            values: Vec::new(),
+        };
         let handler = move |params: RawPathParams| async move {
             let values = params.iter().map(|(_, value)| value.to_owned()).collect();
             let mut response = Response::new(Body::empty());

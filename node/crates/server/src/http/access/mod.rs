@@ -46,7 +46,8 @@ fn area(path: &str) -> Option<Area> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routes::{Right, described_routes};
+    use crate::route::Right;
+    use crate::routes::described_routes;
 
     #[test]
     fn every_route_has_an_area() {

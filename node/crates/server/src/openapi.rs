@@ -4,30 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use utoipa::openapi::{RefOr, Schema};
-use utoipa::{PartialSchema, ToSchema};
 
-use crate::routes::{Body, ResponseKind, Route};
+use crate::route::{Body, Described, ResponseKind, Route};
 use api::error::ErrorResponse;
 
-/// Makes the schema of a type when the document is requested. Those of all routes together need about 10 MiB.
-pub(crate) type Describe = fn() -> Described;
-
-/// A JSON type with its schema.
-#[derive(Clone)]
-pub struct Described {
-    name: String,
-    schemas: Vec<(String, RefOr<Schema>)>,
-}
-
 impl Described {
-    /// The schema of `T` and of all types that it contains.
-    #[must_use]
-    pub fn of<T: ToSchema>() -> Self {
-        let mut schemas = vec![(T::name().into_owned(), <T as PartialSchema>::schema())];
-        T::schemas(&mut schemas);
-        Self { name: T::name().into_owned(), schemas }
-    }
-
     /// Reference to the schema. The schema of a list is inserted directly, because all lists have the same name.
     fn reference(&self) -> Value {
         match self.list() {
