@@ -22,6 +22,8 @@ Paths are below `{PREFIX}`, unless they begin with `/api`. A node answers on its
 [a token](../operate/tokens.md#the-token-of-the-node). A failed request gets an [ErrorResponse]({TYPES_PAGE}#errorresponse).
 `GET {PREFIX}/openapi.json` returns the same information for programs. The routes that it marks with `x-internal` are
 [no promise](../operate/upgrade.md#what-is-promised).
+With the header `fnode-preview: 1`, a route that stops, replaces or deletes something changes nothing, and lists its effects.
+Other routes refuse that header.
 [MLflow's protocol](../migrate/mlflow.md) and [requests to services](../concepts/service-requests.md) have their own pages."""
 
 

@@ -1,5 +1,7 @@
 """Deleting outputs by pattern, and the unused copies that later jobs have. The oracle is the files on the disks."""
 
+import os
+
 from node.tests.training.nodes import NodesCase
 
 TRAIN = "mkdir -p logs; for name in last best; do head -c 900000 /dev/urandom > logs/$name.ckpt; done; echo 1 > score"
@@ -15,10 +17,14 @@ class Dropping(NodesCase):
 
     def stored(self):
         """The checkpoints that any node has after a clean-up."""
+        files = [path for node in "ab" for path in (self.lab.home(node) / "blobs").rglob("*") if path.is_file()]
+        files = [path for path in files if path.stat().st_size == 900_000]
+        # A clean-up spares young files.
+        for path in files:
+            os.utime(path, (1, 1))
         for node in "ab":
             self.lab.run(node, "gc")
-        files = [path for node in "ab" for path in (self.lab.home(node) / "blobs").rglob("*") if path.is_file()]
-        large = [path.read_bytes() for path in files if path.stat().st_size == 900_000]
+        large = [path.read_bytes() for path in files if path.exists()]
         return {name for name, content in self.contents.items() if content in large}
 
     def got(self, node, *words):
@@ -36,7 +42,7 @@ class Dropping(NodesCase):
         self.assertEqual(self.got("b", "other", "--submitted"), ["README", "logs/best.ckpt", "score"])
         self.assertEqual(self.lab.json("a", "storage")["no_copy"]["items"], 0)
         self.assertIn("deleted", self.lab.refused("a", "job", "rerun", "training", "--resume"))
-        self.ok("backup", str(self.lab.base / "backup"))
+        self.ok("backup", str(self.lab.shared / "backup"))
 
         self.ok("job", "delete", "training", "--files", "*.ckpt", "--yes")
         self.assertEqual(self.got("b", "training"), ["score"])

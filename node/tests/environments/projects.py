@@ -76,12 +76,12 @@ class ProjectCase(unittest.TestCase):
         kept = {name: value for name, value in inherited if not name.startswith(("PIP_", "UV_", "CONDA", "MAMBA"))}
         self.lab.environment = {**kept, "PIP_CONFIG_FILE": os.devnull, "no_proxy": "127.0.0.1"}
 
-    def add_wheel(self, index, name, version, files=(), tag="py3-none-any"):
+    def add_wheel(self, index, name, version, files=(), tag="py3-none-any", headers=""):
         info = f"{name}-{version}.dist-info"
         (self.index / index / name).mkdir(parents=True, exist_ok=True)
         with zipfile.ZipFile(self.index / index / name / f"{name}-{version}-{tag}.whl", "w") as wheel:
             wheel.writestr(f"{name}/__init__.py", f'V = "{version} from {index}"\n')
-            wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n")
+            wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{headers}")
             wheel.writestr(f"{info}/WHEEL", f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n")
             for path, content in dict(files).items():
                 wheel.writestr(path, content)

@@ -65,6 +65,7 @@ class GpuFit(GpuCase):
             explained,
             r"(?s)CUDA 13.2, compute capability 7.5 to 12.x.*V100.* has compute capability 7.0 and a driver for CUDA 13.0.*another build of torch",
         )
+        self.assertTrue(self.outcome(self.submit("--gpu-model", "v100", "--env", "FNODE_GPU_CHECK=0", "--", "true")))
         self.fnode("job", "edit", waiting, "--gpu-model", "5090")
         until(lambda: self.job(waiting)["state"] == "completed")
         self.write({"requirements.txt": "torch==2.7.1"})

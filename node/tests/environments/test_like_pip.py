@@ -47,6 +47,17 @@ class LikePip(ProjectCase):
                     self.assertIn(f"got {expected}", self.value(module, "--node", node))
 
     @pytest.mark.gate
+    def test_pip_takes_over_where_uv_fails_or_ignores_the_python(self):
+        self.start("a", "uv")
+        self.add_wheel("main", "tinya", "2.0", headers="Requires-Python: <3.8\n")
+        for text, module, expected in [
+            ("tinya\n", "tinya", "1.0"),
+            (f"-f {self.url}/gone/\ntinyb\n", "tinyb", "2.0"),
+        ]:
+            self.write({"requirements.txt": text})
+            self.assertIn(f"got {expected}", self.value(module))
+
+    @pytest.mark.gate
     def test_a_private_repository_gets_the_secret_and_nothing_keeps_it(self):
         self.start("a", "uv")
         self.start("b", "uv")

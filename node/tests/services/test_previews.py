@@ -79,7 +79,8 @@ class Previews(unittest.TestCase):
 
     def test_the_job_and_the_times_of_a_schedule(self):
         choices, model = random.Random(0), {"command": ["a"], "retries": 0, "gpus": 0, "paused": False}
-        self.call("POST", "/schedules", {"name": "t", "settings": {"pattern": "0 0 1 1 *", "job": {"command": ["a"]}}})
+        job = {"project": "p", "command": ["a"]}
+        self.call("POST", "/schedules", {"name": "t", "settings": {"pattern": "0 0 1 1 *", "job": job}})
         values = {"command": [["a"], ["b"], ["c"]], "retries": [0, 1, 2], "gpus": [0, 1], "paused": [False, True]}
 
         def look():

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::history::event::{Event, Mark};
 use crate::history::record::{GroupRecord, JobRecord, Marks, Stamp};
 use crate::injected_bug::{InjectedBug, is_injected};
-use crate::model::gpus::{CUDA_LABEL, CudaCode};
+use crate::model::gpus::{CUDA_LABEL, GpuNeeds};
 use crate::model::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::model::time::Hlc;
 
@@ -60,7 +60,7 @@ pub struct QueueRules {
     priority: Option<i32>,
     is_first: bool,
     resources_changed: Option<Stamp>,
-    cuda_code_changed: Option<Hlc>,
+    gpu_needs_changed: Option<Hlc>,
     has_edited_jobs: bool,
 }
 
@@ -116,8 +116,8 @@ pub fn doubt_event(group: GroupId, index: u32, text: &str) -> Event {
 
 /// The event with which a worker keeps the jobs of `group` from GPUs that cannot run their packages.
 #[must_use]
-pub fn cuda_code_event(group: GroupId, code: &CudaCode) -> Event {
-    let mark = Mark::Tagged { key: CUDA_CODE.to_owned(), value: code.to_string() };
+pub fn gpu_needs_event(group: GroupId, needs: &GpuNeeds) -> Event {
+    let mark = Mark::Tagged { key: CUDA_CODE.to_owned(), value: needs.to_string() };
     Event::Marked { job: JobId::only(group), mark }
 }
 
@@ -253,7 +253,7 @@ impl GroupRecord {
             priority: self.marks.edit::<i32>(PRIORITY).map(|(_, priority)| priority),
             is_first: self.is_first(),
             resources_changed: self.marks.tags.get(RESOURCES).map(|(stamp, _)| *stamp),
-            cuda_code_changed: self.marks.tags.get(CUDA_CODE).map(|(stamp, _)| stamp.hlc),
+            gpu_needs_changed: self.marks.tags.get(CUDA_CODE).map(|(stamp, _)| stamp.hlc),
             has_edited_jobs: self.marks.has(MEMBERS),
         }
     }

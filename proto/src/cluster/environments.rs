@@ -8,7 +8,6 @@ use crate::history::event::{Event, Mark};
 use crate::history::record::GroupRecord;
 use crate::model::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::model::codec::to_text;
-use crate::model::gpus::CudaCode;
 use crate::model::id::{GroupId, JobId, NodeId};
 use crate::{ContentId, GroupSpec, JobRole};
 
@@ -20,12 +19,8 @@ pub const UNBUILT_PACKAGE: &str = "cannot build ";
 pub const NO_ENVIRONMENTS_FACT: &str = "no environments";
 /// With the id of a node: the tag of a group with the Python and the list of packages that it had there.
 const TAG: &str = "fnode=environment/";
-/// The [`build_key`] whose value is the [`CudaCode`] that the files of torch name.
+/// The [`build_key`] whose value has the CUDA and the architectures that the files of torch name.
 pub const TORCH_CODE_KEY: &str = "torch (CUDA)";
-/// The packages whose version is that of CUDA, and those that have its major version after this start of their name.
-const OF_CUDA: [&str; 5] =
-    ["nvidia-cuda-runtime", "nvidia-cuda-runtime-cu11", "nvidia-cuda-runtime-cu12", "cuda-version", "pytorch-cuda"];
-const NAMED_BY_CUDA: [&str; 2] = ["cupy-cuda", "jax-cuda"];
 
 /// The Python and the packages of an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -126,39 +121,6 @@ impl EnvironmentVersions {
         let all: Vec<String> = python.into_iter().chain(names.into_iter().filter_map(describe)).collect();
         (!all.is_empty()).then(|| all.join(", "))
     }
-
-    /// What these packages are built for. `None` if they do not use CUDA.
-    ///
-    /// torch decides, because other packages often bring a second CUDA that is never loaded. Beside JAX or TensorFlow,
-    /// torch may only load the data, so the older CUDA counts.
-    #[must_use]
-    pub fn cuda_code(&self) -> Option<CudaCode> {
-        let of_torch = self.code_of_torch();
-        let is_framework = |name: &String| name.starts_with("jax-cuda") || name == "tensorflow";
-        if of_torch.is_some() && !self.packages.keys().any(is_framework) {
-            return of_torch;
-        }
-        let of_others = self.versions().filter_map(|(name, version)| code_of_package(name, version));
-        of_torch.into_iter().chain(of_others).min_by_key(CudaCode::precedence)
-    }
-
-    fn code_of_torch(&self) -> Option<CudaCode> {
-        if let Some(text) = self.packages.get(TORCH_CODE_KEY) {
-            return CudaCode::read(text);
-        }
-        // As in `2.5.1+cu124`.
-        let (_, digits) = self.packages.get("torch")?.split_once("+cu")?;
-        let number: u32 = digits.split('.').next()?.parse().ok()?;
-        CudaCode::read(&format!("{}.{}", number / 10, number % 10))
-    }
-}
-
-fn code_of_package(name: &str, version: &str) -> Option<CudaCode> {
-    if OF_CUDA.contains(&name) {
-        return CudaCode::read(version);
-    }
-    // CuPy once had the minor version in its name, too, as in `cupy-cuda102`.
-    CudaCode::read(NAMED_BY_CUDA.iter().find_map(|start| name.strip_prefix(start))?.get(..2)?)
 }
 
 impl GroupRecord {
@@ -257,35 +219,6 @@ mod tests {
         assert_eq!(first.differences(&built("2", "two"), false).as_deref(), Some("a was 1 and is 2"));
         assert_eq!(versions("3.11", "a=1").differences(&first, false), None);
         assert!(first.agrees_with(&built("1", "two")) && first.versions().count() == 1);
-    }
-
-    #[test]
-    fn packages_show_their_version_of_cuda() {
-        for (packages, expected) in [
-            ("torch=2.5.1+cu118", "11.8"),
-            ("torch=2.8.0 nvidia-cuda-runtime-cu12=12.8.90", "12.8"),
-            ("torch=2.11.0 nvidia-cuda-runtime=13.0.96", "13.0"),
-            ("jax-cuda12-plugin=0.6.0 cupy-cuda13x=13.6", "12"),
-            ("jax-cuda12-plugin=0.6.0 nvidia-cuda-runtime-cu12=12.6.77", "12.6"),
-            ("cuda-version=12.6", "12.6"),
-            ("torch=2.5.1+cpu numpy=2.0", ""),
-        ] {
-            assert_eq!(versions("3.11", packages).cuda_code(), CudaCode::read(expected), "{packages}");
-        }
-    }
-
-    #[test]
-    fn torch_decides_unless_another_framework_has_an_older_cuda() {
-        for (packages, expected) in [
-            ("cupy-cuda12x=13.6 nvidia-cuda-runtime-cu12=12.8.90", "13.0 sm_75"),
-            ("tensorflow=2.20 nvidia-cuda-runtime=13.0.96", "13.0 sm_75"),
-            ("jax-cuda12-plugin=0.6.0", "12"),
-        ] {
-            let mut all = versions("3.11", packages);
-            all.packages.insert(TORCH_CODE_KEY.to_owned(), "13.0 sm_75".to_owned());
-            assert_eq!(all.cuda_code(), CudaCode::read(expected), "{packages}");
-        }
-        assert_eq!(TORCH_CODE_KEY, build_key("torch", "CUDA"));
     }
 
     #[test]

@@ -557,8 +557,8 @@ fn gpu_wishes(required: &Requirement) -> String {
     let kind = if kind.is_empty() { kind } else { format!(" ({kind})") };
     let memory = required.gpu_memory.max(required.gpu_share().unwrap_or_default());
     let sized = if memory == ByteSize(0) { kind } else { format!("{kind} with {memory}") };
-    match required.cuda_code() {
-        Some(code) => format!("{sized} {FOR_PACKAGES} ({})", code.summary()),
+    match required.gpu_needs() {
+        Some(needs) => format!("{sized} {FOR_PACKAGES} ({})", needs.summary()),
         None => sized,
     }
 }

@@ -25,6 +25,10 @@ fn expand(pattern: &str, all: &VariableMap) -> String {
             Some('j' | 'J') => Some(number(job.to_owned())),
             Some('A') => Some(number(or("SLURM_ARRAY_JOB_ID", job))),
             Some('a') => Some(number(or("SLURM_ARRAY_TASK_ID", "4294967294"))),
+            Some('b') => {
+                Some(number(or("SLURM_ARRAY_TASK_ID", "4294967294").chars().next_back().into_iter().collect()))
+            }
+            Some('r') => Some(number(or("SLURM_RESTART_COUNT", "0"))),
             Some('s') => Some(number(or("SLURM_STEP_ID", "batch"))),
             Some('t') => Some(number(or("SLURM_PROCID", "0"))),
             Some('n') => Some(number(or("SLURM_NODEID", "0"))),

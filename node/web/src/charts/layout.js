@@ -69,7 +69,7 @@ export function withRange(texts, name, range) {
   return range.every((end) => end === null) ? others : [...others, `${range},${name}`];
 }
 
-/** Gives each key a number from 0 that no other key has. It follows from the key, unless an earlier one has taken it. */
+/** Gives each key a number from 0 that no other key has. It follows from the key, unless it is taken. */
 export function assignSlots(keys, colors) {
   const [slots, size] = [new Map(), colors * Math.ceil(keys.length / colors)];
   for (const key of keys.toSorted()) {

@@ -1,4 +1,4 @@
-// What the node has said about the changes of this page. The code that reports an action takes it, so nothing is dropped.
+// What the node has said about the changes of this page. It is shown when an action is reported.
 
 /** @type {Set<string>} */
 const results = new Set();

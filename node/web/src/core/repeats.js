@@ -1,4 +1,4 @@
-// Lets a request take effect once, although its answer was lost and the user has sent it again. It then has the same id.
+// Lets a request take effect once, although the user sends it again after a lost answer. It then has the same id.
 
 /** A job gets the id of its request, and with it the time. A clock that differs by more is corrected. */
 const CLOCK_TOLERANCE_MS = 5000;

@@ -14,7 +14,7 @@ export function Effects({ change, isRefused, onShown }) {
     const [method, url, body] = /** @type {Change} */ (change);
     return (await request(method, url, { body, signal, isPreview: true })).json();
   }
-  const { data, error, isStale } = useQuery(change, load, { every: 10_000, delay: 100 });
+  const { data, error, isStale } = useQuery(change, load, { delay: 100 });
   useLayoutEffect(() => {
     if (!change || error || !isStale) onShown();
   }, [isStale, error]);

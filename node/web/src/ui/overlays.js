@@ -29,7 +29,7 @@ function dismissOld() {
   toasts.value = toasts.value.filter((it) => !(it.isError || it.isWarning) || Date.now() - it.shownAt < FRESH_MS);
 }
 
-/** Reports an action with all that the node has said about it. A sentence for each of many jobs would say nothing new. */
+/** Reports an action with all that the node has said about it. Many jobs share one sentence. */
 function report(done, undo) {
   const { results, warnings } = takeMessages();
   const said = results.length === 1 ? sentence(results[0]) : undefined;

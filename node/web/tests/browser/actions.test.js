@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { join } from 'node:path';
+import { readCsv } from '../../src/core/csv.js';
 import { logCurve } from '../support/lab.js';
 import { becomes, startSuite } from '../support/suite.js';
 
@@ -187,10 +188,7 @@ scenario('an export has the shown columns in full, and a filter clears the selec
   const more = { project: 'shown', params: JSON.stringify({ long }) };
   await node.ended(node.submit("Ada's Тест", logCurve('acc', 3, '(s == 1) + 0.5'), more));
   await open('/projects/shown?column=max:acc');
-  const [head, row] = (await suite.download(() => press('Export as CSV')))
-    .trim()
-    .split('\r\n')
-    .map((it) => it.split(','));
+  const [head, row] = readCsv(await suite.download(() => press('Export as CSV')));
   assert.deepEqual(
     ['max:acc', 'param:long'].map((column) => row[head.indexOf(column)]),
     ['1.5', long],

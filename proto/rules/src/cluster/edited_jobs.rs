@@ -138,16 +138,16 @@ mod tests {
 
     #[test]
     fn the_code_of_the_packages_outlasts_a_change_and_outdates_no_attempt() {
-        let (mut view, code) = (changed(&[(10, 2)]), proto::model::gpus::CudaCode::read("13.0").unwrap());
+        let (mut view, code) = (changed(&[(10, 2)]), proto::model::gpus::GpuNeeds::read("13.0").unwrap());
         let rules = view.groups[&group(7)].record.queue_rules();
-        apply_event(stamp_at(20), &proto::cluster::edits::cuda_code_event(group(7), &code), &mut view);
+        apply_event(stamp_at(20), &proto::cluster::edits::gpu_needs_event(group(7), &code), &mut view);
         assert_ne!(view.groups[&group(7)].record.queue_rules(), rules);
         let before = view.spec(group(7)).unwrap().requirement.clone();
         assert!(!view.is_outdated(group(7), &before) && !view.is_outdated(group(7), &spec(2_000).requirement));
         let event = JobResources::of(&spec(3_000).requirement).event(30, group(7), &view.groups[&group(7)].record);
         apply_event(stamp_at(30), &event, &mut view);
         assert!(view.is_outdated(group(7), &before));
-        assert_eq!(view.spec(group(7)).unwrap().requirement.cuda_code(), Some(code));
+        assert_eq!(view.spec(group(7)).unwrap().requirement.gpu_needs(), Some(code));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The one test of whether a GPU and its driver can run the packages of a job. An unknown value excludes nothing.
+//! Whether a GPU and its driver can run the code of one build for CUDA. An unknown value excludes nothing.
 //!
 //! The rules for architectures are those of the CUDA C++ Programming Guide, "Binary Compatibility" and "PTX
 //! Compatibility".
@@ -18,7 +18,7 @@ const FIRST_FOR_NEWER_GPUS: u32 = 12;
 
 /// What the packages of a job were built for. Its text is `13`, `12.8`, or `12.8 sm_75 sm_80 compute_90`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CudaCode {
+pub(super) struct CudaCode {
     major: u32,
     minor: Option<u32>,
     /// Empty if the packages do not say.
@@ -31,14 +31,18 @@ enum Architecture {
     Binary(ComputeCapability),
     /// PTX, as in `compute_86`. The driver compiles it for 8.6 and all later GPUs.
     Portable(ComputeCapability),
+    /// Either of them with the features of one architecture, as in `sm_100a`. It runs on 10.0, but not on 10.3.
+    Exact(ComputeCapability),
 }
 
 impl Architecture {
-    /// A letter at the end, as in `sm_90a`, is ignored.
+    /// Code for a family, as in `compute_100f`, runs where machine code does.
     fn read(word: &str) -> Option<Self> {
         let (kind, number) = word.split_once('_')?;
         let capability = ComputeCapability(leading_number(number)?);
         match kind {
+            "sm" | "compute" if number.ends_with('a') => Some(Self::Exact(capability)),
+            "compute" if number.ends_with('f') => Some(Self::Binary(capability)),
             "sm" => Some(Self::Binary(capability)),
             "compute" => Some(Self::Portable(capability)),
             _ => None,
@@ -52,8 +56,7 @@ fn leading_number(text: &str) -> Option<u32> {
 
 impl CudaCode {
     /// `None` if the text does not begin with a version.
-    #[must_use]
-    pub fn read(text: &str) -> Option<Self> {
+    pub(super) fn read(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let mut numbers = words.next()?.split('.').map(leading_number);
         Some(Self {
@@ -63,13 +66,11 @@ impl CudaCode {
         })
     }
 
-    /// The order in which the packages of one environment count: an older major version first, then a known minor one.
-    pub(crate) fn precedence(&self) -> (u32, bool) {
-        (self.major, self.minor.is_none())
+    pub(super) fn major(&self) -> u32 {
+        self.major
     }
 
-    #[must_use]
-    pub fn runs_on(&self, gpu: &Gpu) -> bool {
+    pub(super) fn runs_on(&self, gpu: &Gpu) -> bool {
         // A driver runs all minor versions of its own major version.
         gpu.vendor().is_none_or(|vendor| vendor == GpuVendor::Nvidia)
             && leading_number(&gpu.cuda).is_none_or(|of_driver| of_driver >= self.major)
@@ -82,6 +83,7 @@ impl CudaCode {
             return is_known_to_cuda && self.oldest().is_none_or(|oldest| oldest <= gpu);
         }
         self.architectures.iter().any(|architecture| match *architecture {
+            Architecture::Exact(code) => code == gpu,
             Architecture::Binary(code) => code.major() == gpu.major() && code <= gpu,
             Architecture::Portable(code) => code <= gpu && (is_known_to_cuda || self.major >= FIRST_FOR_NEWER_GPUS),
         })
@@ -103,9 +105,9 @@ impl CudaCode {
     }
 
     /// For people, as in `CUDA 13.0, compute capability 7.5 to 12.x`.
-    #[must_use]
-    pub fn summary(&self) -> String {
-        let built = self.architectures.iter().map(|(Architecture::Binary(it) | Architecture::Portable(it))| *it);
+    pub(super) fn summary(&self) -> String {
+        use Architecture::{Binary, Exact, Portable};
+        let built = self.architectures.iter().map(|(Binary(it) | Portable(it) | Exact(it))| *it);
         let oldest = built.clone().min().or(self.oldest());
         let newest = built.max().map(ComputeCapability::major).or(self.limit().map(|limit| limit.major() - 1));
         let range = match (oldest, newest) {
@@ -123,6 +125,7 @@ impl fmt::Display for CudaCode {
         out.write_str(&self.version())?;
         self.architectures.iter().try_for_each(|architecture| match architecture {
             Architecture::Binary(code) => write!(out, " sm_{}", code.0),
+            Architecture::Exact(code) => write!(out, " sm_{}a", code.0),
             Architecture::Portable(code) => write!(out, " compute_{}", code.0),
         })
     }
@@ -177,6 +180,12 @@ mod tests {
         assert!(runs("13.0", &model("H100").driver) && !runs("12.9", &model("H100").driver));
         assert!(runs("13.0", "nvidia 580.95") && runs("", "") && !runs("", "amdgpu"));
         assert_eq!(CudaCode::read("cpu"), None);
+    }
+
+    #[test]
+    fn a_suffix_narrows_the_architecture() {
+        let runs_on_10_3 = |text| CudaCode::read(text).unwrap().has_code_for(ComputeCapability(103));
+        assert_eq!(["13.0 sm_100", "13.0 sm_100f", "13.0 sm_100a"].map(runs_on_10_3), [true, true, false]);
     }
 
     #[test]

@@ -13,14 +13,15 @@ mod cpu_weight;
 mod cuda_code;
 mod hardware;
 pub mod idle;
+mod needs;
 #[cfg(test)]
 pub(crate) mod real_models;
 pub mod shares;
 mod speed;
 pub mod unused;
 
-pub use cuda_code::CudaCode;
 pub use hardware::ComputeCapability;
+pub use needs::{CHECK_VARIABLE, GpuNeeds};
 pub use shares::card_of;
 pub use speed::{GpuRanking, GpuSpeed};
 
@@ -28,7 +29,7 @@ const PREFIX: &str = "fnode.gpu/";
 /// Labels of a job.
 pub const MODEL_LABEL: &str = "fnode.gpu/model";
 pub const VENDOR_LABEL: &str = "fnode.gpu/vendor";
-/// The [`CudaCode`] of the job's packages. Only a build shows it, so it comes from a tag, and is never stored.
+/// The [`GpuNeeds`] of the job's packages. Only a build shows it, so it comes from a tag, and is never stored.
 pub(crate) const CUDA_LABEL: &str = "fnode.gpu/cuda";
 /// With the address of a card: the label of a node on which it is drained.
 const DRAINED: &str = "fnode.gpu/drained/";
@@ -162,8 +163,8 @@ impl Requirement {
 
     /// What its packages were built for, once a node has found a GPU on which they do not run.
     #[must_use]
-    pub fn cuda_code(&self) -> Option<CudaCode> {
-        CudaCode::read(self.labels.get(CUDA_LABEL)?)
+    pub fn gpu_needs(&self) -> Option<GpuNeeds> {
+        GpuNeeds::read(self.labels.get(CUDA_LABEL)?)
     }
 
     /// Replaces the choice of cards.
@@ -182,7 +183,7 @@ impl Requirement {
             && self.gpu_model().is_none_or(|model| model == ANY_MODEL || is_model(&gpu.name, model));
         gpu.memory >= self.gpu_memory.max(self.gpu_share().unwrap_or_default())
             && is_usable
-            && self.cuda_code().is_none_or(|code| code.runs_on(gpu))
+            && self.gpu_needs().is_none_or(|needs| needs.are_met_by(gpu))
             && (is_chosen || is_injected(InjectedBug::AnyGpu))
     }
 

@@ -234,8 +234,9 @@ pub fn check_places(env: &BTreeMap<String, String>) -> Result<(), ErrorBody> {
     Ok(())
 }
 
-/// Variables that users may set although their names begin with `FNODE_`. The Python package or the runner reads them.
-const PACKAGE_VARIABLES: [&str; 3] = [CACHE_MODE, proto::model::job::WARM_VARIABLE, "FNODE_PARALLEL_STAGES"];
+/// Variables that users may set although their names begin with `FNODE_`. The Python package or the node reads them.
+const PACKAGE_VARIABLES: [&str; 4] =
+    [CACHE_MODE, proto::model::job::WARM_VARIABLE, proto::model::gpus::CHECK_VARIABLE, "FNODE_PARALLEL_STAGES"];
 
 /// Checks the name of an environment variable.
 ///

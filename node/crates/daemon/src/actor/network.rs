@@ -9,7 +9,7 @@ use proto::cluster::message::Message;
 use proto::history::snapshot::SnapshotMessage;
 use proto::model::codec;
 use rules::Input;
-use rules::cluster::problem::{ProblemMessage, StopReason};
+use rules::cluster::problem::{JOURNAL_FACT, ProblemMessage, StopReason};
 
 use super::LoopActor;
 use crate::cluster::exclusion::Exclusion;
@@ -63,7 +63,10 @@ impl LoopActor {
     }
 
     pub(super) fn listen(&mut self, node: NodeId, within: std::time::Duration) {
-        let is_heard = self.context.net.was_heard(node, within);
+        // Its machine answers while it stands still for its disk, but nobody should wait for it.
+        let has_failed =
+            self.core.view().nodes.get(&node).is_some_and(|it| it.capacity.facts.contains_key(JOURNAL_FACT));
+        let is_heard = !has_failed && self.context.net.was_heard(node, within);
         tracing::debug!(peer = %node.short(), is_heard, "a peer misses its probes");
         self.state.inputs.extend(is_heard.then_some(Input::HostHeard(node)));
     }

@@ -19,7 +19,7 @@ fn names(text: &str) -> impl Iterator<Item = &str> {
 
 impl Engine {
     /// The single GPUs that CDI describes now.
-    fn described_gpus(&self) -> BTreeSet<String> {
+    pub(super) fn described_gpus(&self) -> BTreeSet<String> {
         let files = self.cdi_dirs.iter().flat_map(fs::read_dir).flatten().flatten().map(|file| file.path());
         let files = files.filter(|path| path.extension().is_some_and(|ending| ending == "yaml" || ending == "json"));
         let texts: Vec<String> = files.flat_map(fs::read_to_string).filter(|text| text.contains(KIND)).collect();

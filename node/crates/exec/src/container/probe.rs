@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
+use super::cdi::KIND;
 use super::engine::{Engine, EngineError, EngineKind, QUERY_MAX};
 use super::plan::common_options;
 
@@ -75,14 +76,27 @@ fn try_container(mut engine: Engine) -> Result<Engine, EngineError> {
     if engine.image(PROBE_IMAGE)?.is_none() {
         engine.load(&["import", "-", PROBE_IMAGE], write_files)?;
     }
-    let run = |engine: &Engine| {
+    let run = |engine: &Engine, gpu: Option<String>| {
         let mut command = engine.command(&["run", "--rm", "--network=host"]);
-        command.args(common_options(engine)).args([PROBE_IMAGE, "/exit"]);
+        command.args(common_options(engine)).args(gpu).args([PROBE_IMAGE, "/exit"]);
         engine.call(command, QUERY_MAX)
     };
-    if run(&engine).is_err() {
+    if run(&engine, None).is_err() {
         engine.has_init = false;
-        run(&engine)?;
+        run(&engine, None)?;
+    }
+    // An engine may be too old for the file that describes the GPUs.
+    if let Some(name) = engine.described_gpus().first()
+        && let Err(error) = run(&engine, Some(format!("--device={KIND}={name}")))
+    {
+        tracing::warn!(%error, "the container engine cannot give the GPUs that CDI describes");
+        engine.cdi_dirs.clear();
+    }
+    if engine.has_gpus
+        && let Err(error) = run(&engine, Some("--gpus=1".to_owned()))
+    {
+        tracing::warn!(%error, "the container engine cannot give GPUs through NVIDIA's hook");
+        engine.has_gpus = false;
     }
     Ok(engine)
 }

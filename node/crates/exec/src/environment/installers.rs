@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use tokio::process::Command;
 
@@ -10,6 +11,7 @@ use super::EnvironmentError;
 use super::build::{Build, EDITABLE_SCRIPT, PINS, SUBMITTED_LIST};
 use super::compiled::planned_by_uv;
 use super::conda::{ACTIVATE, VARIABLES_FILE};
+use super::packages::{excluding_its_python, packages};
 use super::recipe::Install;
 use super::travel::say;
 
@@ -18,6 +20,8 @@ const PIP_INSTALL: [&str; 7] =
 /// Many projects of Poetry are no package, although they do not say so. `poetry install` then fails by hand too, with one
 /// of these texts, and `poetry run` works.
 const NO_PACKAGE: [&str; 4] = ["No file/folder found", "does not contain any element", "Readme path", "README"];
+/// How long pip may try where uv has failed. If versions conflict, it can search for hours.
+const SECOND_TRY_MAX: Duration = Duration::from_secs(20 * 60);
 const UV_SYNC: &str = "uv sync";
 /// The variables with which a build backend takes its version, and the text by which its projects are recognized.
 const VERSION_VARIABLES: [(&str, &str); 2] = [("PDM_BUILD_SCM_VERSION", "pdm"), ("PBR_VERSION", "pbr")];
@@ -44,7 +48,7 @@ impl Build {
             "conda" => self.install_with_conda().await,
             "poetry" => self.install_with_poetry().await,
             "uv" => self.install_with_uv().await,
-            _ => self.install_with_pip().await,
+            _ => self.install_with_pip(&[]).await,
         };
         installed.map_err(|error| self.naming_unset_variable(error))?;
         if !self.recipe.is_project || self.recipe.tree.is_none() || !python.exists() {
@@ -112,7 +116,7 @@ impl Build {
         command
     }
 
-    async fn install_with_pip(&self) -> Result<(), EnvironmentError> {
+    async fn install_with_pip(&self, options: &[&str]) -> Result<(), EnvironmentError> {
         let python = self.python_of_venv();
         // The Python of this node has no `ensurepip`, or the environment lies on top of its packages.
         if let Some(uv) = self.uv.as_ref().filter(|_| !python.with_file_name("pip").exists()) {
@@ -121,7 +125,7 @@ impl Build {
             self.step("installing pip", add_pip).await?;
         }
         let mut install = self.installer(&python);
-        self.add_requirements(install.args(PIP_INSTALL));
+        self.add_requirements(install.args(PIP_INSTALL).args(options));
         self.step("pip install", install).await
     }
 
@@ -146,20 +150,43 @@ impl Build {
         };
         let (tool, mut install) = self.uv_command(&uv);
         install.env("UV_CACHE_DIR", self.cache_for("uv", planned));
-        self.step(tool, install).await
+        self.step(tool, install).await?;
+        self.replace_excluded_releases(&uv).await
     }
 
-    /// pip accepts more spellings and more packages than uv. But it can search for hours if versions conflict.
+    fn can_use_pip(&self) -> bool {
+        self.recipe.install == Install::Requirements && !self.recipe.needs_uv
+    }
+
+    /// pip is the reference. It accepts more spellings and more packages than uv, and skips an index that is gone.
     async fn after_failed_plan(&self, error: EnvironmentError) -> Result<(), EnvironmentError> {
         let EnvironmentError::Build { tail, .. } = &error else { return Err(error) };
         tail.lines().for_each(|line| self.say(&format!("  {line}")));
-        let is_conflict = tail.contains("No solution found") && !tail.contains("pre-release");
-        if self.recipe.install != Install::Requirements || self.recipe.needs_uv || is_conflict || error.is_offline() {
+        if !self.can_use_pip() {
             return Err(error);
         }
         self.say("uv cannot install these requirements, so pip tries them");
         self.is_left_to_pip.store(true, Relaxed);
-        self.install_with_pip().await
+        // uv has waited for a silent index already.
+        let second_try = self.install_with_pip(&["--retries", "1"]);
+        tokio::time::timeout(SECOND_TRY_MAX, second_try).await.unwrap_or(Err(error))
+    }
+
+    /// uv ignores upper bounds of Python, and pip takes an older release. A frozen list has what its user has by hand.
+    async fn replace_excluded_releases(&self, uv: &Path) -> Result<(), EnvironmentError> {
+        if !self.can_use_pip() || self.recipe.is_frozen {
+            return Ok(());
+        }
+        let venv = self.store.venv(&self.key);
+        let found = super::blocking(move || excluding_its_python(&venv).map(|first| (first, packages(&venv))));
+        let Some((excluded, all)) = found.await? else { return Ok(()) };
+        self.say(&format!("uv has chosen {excluded}, which excludes this Python, so pip installs the packages"));
+        let names = all.iter().filter_map(|it| it.split("==").next()).filter(|it| !["pip", "setuptools"].contains(it));
+        let mut uninstall = self.command(uv);
+        uninstall.args(["pip", "uninstall", "--quiet", "--python"]).arg(self.python_of_venv()).args(names);
+        self.step("uv pip uninstall", uninstall).await?;
+        self.is_left_to_pip.store(true, Relaxed);
+        self.install_with_pip(&[]).await
     }
 
     /// The command that installs the packages, with its name for messages.

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
 use job_files::JobDirectory;
 use proto::cluster::environments::build_key;
 
+use super::versions::allows_python;
 use super::wishes::normal_name;
 
 /// Maximum number of packages in the list. No real environment has more.
@@ -60,6 +61,20 @@ pub fn builds(root: &Path) -> BTreeMap<String, String> {
         }
     }
     found
+}
+
+/// The first package whose `Requires-Python` excludes the Python of the virtual environment `root`. Blocks.
+pub(super) fn excluding_its_python(root: &Path) -> Option<String> {
+    let (version, directory) = (python_version(root), JobDirectory::open(root).ok()?);
+    let python = directory.names(Path::new("lib")).ok()?.into_iter().next()?;
+    let site = Path::new("lib").join(python).join("site-packages");
+    directory.names(&site).ok()?.into_iter().find_map(|entry| {
+        let (name, release) = package(entry.to_str()?)?;
+        let file = directory.read(&site.join(&entry).join("METADATA")).ok()?;
+        let mut headers = BufReader::new(file).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+        let allowed = headers.find_map(|line| line.strip_prefix("Requires-Python:").map(str::to_owned))?;
+        (!allows_python(&allowed, &version)).then(|| format!("{name} {release}"))
+    })
 }
 
 /// Returns the full Python version from the environment's `pyvenv.cfg`, for example `3.11.7`. Empty if the file does

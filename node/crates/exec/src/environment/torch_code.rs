@@ -1,4 +1,4 @@
-//! Reads what the torch of an environment was built for, without importing it. `proto::model::gpus::CudaCode` has the rules.
+//! Reads what the torch of an environment was built for, without importing it. `proto::model::gpus::GpuNeeds` has the rules.
 
 use std::fs;
 use std::io::{self, Read as _};

@@ -8,7 +8,7 @@ const PART = /'([^']*)'|"((?:[^"\\]|\\.)*)"|\\(.)|([^\s'"\\]+)|(\s+)|./gs;
 export const shellQuote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
 export const joinWords = (words) => words.map(shellQuote).join(' ');
 
-/** Splits a command into words. It understands quotes and backslashes, expands nothing, and refuses the rest of a shell. */
+/** Splits a command into words. It understands quotes and backslashes, expands nothing, and refuses operators. */
 export function splitWords(text) {
   const words = [];
   let isInWord = false;

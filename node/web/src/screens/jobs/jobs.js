@@ -118,7 +118,7 @@ export function Jobs({ project }) {
       </div>
       ${layout && html`<section class="table-charts" aria-label="Charts"><${Charts} project=${project} /></section>`}
     </div>
-    ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} shown=${request.columns} />`}
+    ${selection.jobs.size > 0 && html`<${SelectionBar} ...${{ selection, result }} shown=${request.columns} />`}
   `;
 }
 

@@ -42,7 +42,7 @@ function result({ status, refusal }) {
 }
 
 const action = ({ action, target, what, refusal, count: times }) => html`
-  ${what ? html`<span title="${action} ${target}">${capitalized(what)}</span>` : html`<code>${action}</code> <span class="muted">${target}</span>`}
+  <span title=${action}>${what ? capitalized(what) : `${action} ${target}`}</span>
   ${times > 1 && html` <span class="tag">${count(times)} times</span>`}
   ${refusal && html`<p class="worse">${refusal}</p>`}
 `;

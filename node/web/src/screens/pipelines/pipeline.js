@@ -84,11 +84,12 @@ function describe(step) {
 function Summary({ pipeline }) {
   const { user, state, file, retries, submitted_unix_ms: submitted } = pipeline;
   const took = elapsed(submitted, pipeline);
+  const ended = pipeline.retries ? 'last try ended after' : 'took';
   return html`
     <span class="summary row wrap">
       <span>by ${user}</span>
       <${Time} at=${submitted} />
-      ${took && html`<span>${state === 'running' ? 'running for' : pipeline.retries ? 'last try ended after' : 'took'} ${took}</span>`}
+      ${took && html`<span>${state === 'running' ? 'running for' : ended} ${took}</span>`}
       ${retries > 0 && html`<span>try ${retries + 1}</span>`} ${file && html`<code>${file}</code>`}
     </span>
   `;

@@ -18,9 +18,10 @@ export const ITEM_COLUMNS = [
 export function Handover({ node }) {
   const { data, error } = useGet(path`/nodes/${node.id}/handover`, (state) => (state.copying.items ? 2000 : 15_000));
   if (!data) return html`<${Pending} error=${error} />`;
+  const notes = handoverNotes(node.name, data, node.accepting === 'draining');
   return html`
     <${ErrorNotice} error=${error} />
-    ${handoverNotes(node.name, data, node.accepting === 'draining').map(([kind, text]) => html`<${Notice} kind=${kind}>${text}<//>`)}
+    ${notes.map(([kind, text]) => html`<${Notice} kind=${kind}>${text}<//>`)}
     ${data.at_risk.length > 0 && html`<${List} columns=${ITEM_COLUMNS} rows=${data.at_risk} step=${4} />`}
   `;
 }

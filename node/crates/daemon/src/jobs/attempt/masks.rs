@@ -169,7 +169,7 @@ mod tests {
         let (home, attempt) = (Home::new(dir.path()), fixtures::samples::attempt());
         std::fs::create_dir_all(log_path(&home, attempt).parent().unwrap()).unwrap();
         std::fs::write(log_path(&home, attempt), log).unwrap();
-        store(&home, attempt, &Masks::new([SECRET]), false).unwrap();
+        store(&home, attempt, &Masks::new([SECRET], []), false).unwrap();
         (dir, home, attempt)
     }
 

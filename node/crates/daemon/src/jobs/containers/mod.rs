@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use proto::AttemptId;
 use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL, IMAGES, StoredImage};
+use proto::model::gpus::GpuVendor;
 use tokio::sync::Mutex;
 
 use crate::event_loop::LoopCommand;
@@ -53,14 +54,18 @@ impl Containers {
     }
 }
 
-/// The first engine that works.
-fn probe(kinds: &[EngineKind]) -> Result<Engine, String> {
-    let mut problems = Vec::new();
+/// The first engine that works. On a machine with GPUs of NVIDIA, one that can give them comes first.
+fn probe(kinds: &[EngineKind], has_gpus: bool) -> Result<Engine, String> {
+    let (mut problems, mut without_gpus) = (Vec::new(), None);
     for result in kinds.iter().filter_map(|&kind| container::probe(kind)) {
         match result {
-            Ok(engine) => return Ok(engine),
+            Ok(engine) if !has_gpus || engine.can_give_gpus() => return Ok(engine),
+            Ok(engine) => without_gpus = without_gpus.or(Some(engine)),
             Err(error) => problems.push(error.to_string()),
         }
+    }
+    if let Some(engine) = without_gpus {
+        return Ok(engine);
     }
     Err(match kinds {
         [] => "containers are turned off by the setting `containers`".to_owned(),
@@ -96,7 +101,8 @@ impl Jobs {
             _ => {}
         }
         let kinds = containers.config.engines.clone();
-        let found = spawn::blocking(move || probe(&kinds)).await;
+        let has_gpus = self.machine.capacity().gpus.iter().any(|gpu| gpu.vendor() == Some(GpuVendor::Nvidia));
+        let found = spawn::blocking(move || probe(&kinds, has_gpus)).await;
         let found = found.unwrap_or_else(|_| Err("the node is shutting down".to_owned()));
         let before = probed.replace((found.clone(), Instant::now())).and_then(|(before, _)| before.ok());
         if before.as_ref() != found.as_ref().ok() {
