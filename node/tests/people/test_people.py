@@ -593,6 +593,8 @@ class OneNode(Lab):
         until(lambda: "was revoked" in self.cli("schedule", "show", "indirect"))
         self.cli("schedule", "resume", "direct", who="ada")
         self.assertEqual(rights(self.ok("POST", "/schedules/direct/run", who="ada")["job"]), ("ada", "open"))
+        self.ok("PATCH", "/schedules/indirect", {"pattern": "@yearly", "paused": False})
+        self.assertEqual(rights(self.ok("POST", "/schedules/indirect/run")["job"]), (self.me, "open"))
 
     def at_gateway(self, url, path, token):
         address, _, prefix = url[len("http://") :].partition("/")

@@ -73,6 +73,20 @@ class Paper(NodesCase):
         self.train(2, 1)
         self.assertEqual(self.means(), [("v1", 4, 102.075), ("v2", 1, 104.01)])
 
+    def test_a_file_that_is_overwritten_in_a_recycled_directory_is_not_used(self):
+        for number in range(150):
+            self.write(f"many/{number}", str(number))
+        self.write("old.txt", "an earlier result")
+        for name, line in 3 * [
+            ("writes", "echo new > old.txt"),
+            ("moves", "date > n; mv n old.txt"),
+            ("reads", "cat old.txt"),
+        ]:
+            for _ in range(2):
+                self.ok("submit", "--wait", "--name", "nothing", "--", "true")
+            self.ok("submit", "--wait", "--name", name, "--", "sh", "-c", line)
+        self.assertEqual([job["name"] for job in self.answer("retract", "old.txt")["jobs"]], ["reads"] * 3)
+
     def test_a_file_that_is_read_after_an_append_counts(self):
         for start in "1", "2":
             self.write("list.txt", start)
@@ -187,6 +201,7 @@ class Paper(NodesCase):
         self.ok("retract", "--rerun", "--yes")
         self.ok("wait", *(job["id"] for job in self.answer("jobs")["jobs"][:4]))
         self.assertCountEqual(self.means(), before)
+        self.assertIn("repeated already", self.fnode("retract", "--rerun", "--yes").stderr)
 
     def test_the_best_step_may_lie_before_a_resume_from_outputs(self):
         rows = "[ -e log.csv ] && rows='2,3,2\\n3,4,3' || rows='0,1,0\\n1,9,1'"

@@ -37,7 +37,9 @@ impl TimeError {
     #[must_use]
     pub fn hint(&self) -> &'static str {
         match self {
-            Self::Pattern(..) | Self::Text => "write MINUTE HOUR DAY MONTH WEEKDAY in quotes, such as \"0 2 * * *\"",
+            Self::Pattern(..) | Self::Text => {
+                "write MINUTE HOUR DAY MONTH WEEKDAY, such as 0 2 * * * (in a shell, in quotes)"
+            }
             Self::Backward { .. } => "correct the pattern",
             Self::Zone(_) => "use a name such as Europe/Berlin or UTC",
             Self::Tick { .. } => "give the date and the time of a tick",

@@ -54,6 +54,8 @@ pub struct SpoiledJob {
     pub spoiled_files: std::collections::BTreeMap<String, String>,
     /// The reason of its retraction. Absent if it is not retracted.
     pub retracted: Option<String>,
+    /// Whether a rerun with new files waits, runs or has completed. Only a query with `retracted` says so.
+    pub is_repeated: bool,
     /// Whether the caller can write in its project.
     pub may_change: bool,
 }

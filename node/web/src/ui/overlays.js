@@ -6,7 +6,7 @@ import { sentence } from '../core/format.js';
 import { refresh } from '../core/live.js';
 import { takeMessages } from '../core/messages.js';
 import { Button, Notice } from './basics.js';
-import { Effects } from './effects.js';
+import { Effects, isOutdated } from './effects.js';
 import { StateIcon } from './icons.js';
 
 const TOAST_MS = 8000;
@@ -102,7 +102,8 @@ function Form({ text, fields, confirm, isDangerous, change, run, after, done }) 
   const [{ isBusy, error }, setState] = useState({});
   const [previewed, setPreviewed] = useState();
   const [isShown, setShown] = useState(!change);
-  const [form, first] = [useRef(), useRef()];
+  const [round, setRound] = useState(0);
+  const [form, first, shown] = [useRef(), useRef(), useRef({})];
   function read() {
     const values = Object.fromEntries(new FormData(form.current));
     first.current ??= values;
@@ -130,6 +131,11 @@ function Form({ text, fields, confirm, isDangerous, change, run, after, done }) 
     setState({ isBusy: true });
     takeMessages();
     try {
+      if (change && (await isOutdated(change(...read()), shown.current))) {
+        setShown(false);
+        setRound(round + 1);
+        throw new Error('Something has changed meanwhile, so nothing was done. Check the effects, and confirm again.');
+      }
       const answer = await (run ? run(...read()) : send(...change(...read())));
       after?.(answer);
       if (dialog.value === own) closeDialog();
@@ -140,11 +146,15 @@ function Form({ text, fields, confirm, isDangerous, change, run, after, done }) 
     }
     refresh();
   }
-  const effects = { change: previewed, isRefused: Boolean(error), onShown: () => setShown(true) };
+  function onShown(effects) {
+    shown.current = { change: previewed, effects };
+    setShown(true);
+  }
+  const effects = { change: previewed, isRefused: Boolean(error), onShown };
   return html`
     <form class="stack" ref=${form} onSubmit=${submit} onInput=${onInput}>
       ${text && html`<p class="muted">${text}</p>`} ${fields}
-      ${change && previewed !== undefined && html`<${Effects} ...${effects} />`}
+      ${change && previewed !== undefined && html`<${Effects} key=${round} ...${effects} />`}
       ${error && html`<${Notice} kind="failed">${error.message}<//>`}
       <footer class="row push">
         <${Button} onClick=${closeDialog}>Cancel<//>

@@ -64,6 +64,10 @@ scenario('a model is deployed, tried, given a canary, rolled back and stopped', 
   await sharesAre(25, 75);
   await press('Roll back');
   await see(/^Revision 1 .* goes from 75 % to 100 %/);
+  await node.run('service', 'promote', 'bird-calls', '--percent', '40', '--no-wait');
+  await page.locator('dialog [type=submit]').click();
+  await see(/^Something has changed meanwhile/);
+  await see(/^Revision 1 .* goes from 60 % to 100 %/);
   await confirm();
   await sharesAre(0, 100);
   await press('Scale');

@@ -70,6 +70,9 @@ pub struct Choices {
     /// In a rerun of some jobs of an array: the id of that array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs: Option<String>,
+    /// In a rerun with new files: the id of the job that it replaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
     /// The folder of the repository in which the user stood, if no directory was named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,

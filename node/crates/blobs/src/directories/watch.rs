@@ -312,6 +312,6 @@ fn name_text(name: &CStr) -> String {
     path_text(Path::new(OsStr::from_bytes(name.to_bytes())))
 }
 
-fn identity(path: &Path) -> Option<(u64, u64)> {
+pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     path.symlink_metadata().ok().map(|meta| (meta.dev(), meta.ino()))
 }

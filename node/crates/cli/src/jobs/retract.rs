@@ -32,6 +32,11 @@ pub(crate) async fn retract(mut client: Client, args: &RetractArgs, output: Prin
     if args.rerun {
         let user = own_user(&mut client).await?;
         found.jobs.retain(|job| job.user == user);
+        if !found.jobs.is_empty() && found.jobs.iter().all(|job| job.is_repeated) {
+            say("fnode: all retracted jobs have been repeated already");
+            return Ok(Exit::Done);
+        }
+        found.jobs.retain(|job| !job.is_repeated);
     }
     if found.jobs.is_empty() {
         let what = if query.retracted.is_some() { "was retracted like that" } else { "has used that" };

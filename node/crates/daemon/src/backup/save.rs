@@ -146,6 +146,9 @@ impl Backups {
             if files.missing.is_empty() || round == ROUNDS_MAX {
                 // The inventory is a moment newer than the snapshot, and knows what may be gone.
                 others.append(running);
+                for original in inventory.replaced_bundles() {
+                    others.remove(&original);
+                }
                 others.extend(inventory.items().map(|(item, _)| (item.root, item)));
                 files.missing.clear();
                 run.save_files(others, &mut files).await?;

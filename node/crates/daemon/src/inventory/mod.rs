@@ -99,6 +99,12 @@ impl Inventory {
         self.smaller.iter().filter(is_lacking).filter(has_failed).map(|it| it.original).collect()
     }
 
+    /// The bundles from which files were dropped. The records of a snapshot still name them, because it keeps the
+    /// fields of a job apart.
+    pub(crate) fn replaced_bundles(&self) -> impl Iterator<Item = rules::keeping::Root> {
+        self.smaller.iter().map(|it| rules::keeping::Root::manifest(it.original))
+    }
+
     /// Each content once with its strictest need, and all who name it.
     pub(crate) fn items(&self) -> impl Iterator<Item = (Item, &[NamedItem])> {
         self.named.chunk_by(has_same_root).map(merged)

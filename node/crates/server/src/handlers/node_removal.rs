@@ -4,6 +4,7 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::node::RemoveNodeQuery;
 use daemon::{NodeError, NodeHandle};
+use proto::history::record::AttemptKey;
 use proto::model::job::OnLost;
 use proto::{JobId, JobRole, NodeId};
 use store::{GroupFilter, Parts};
@@ -88,7 +89,13 @@ fn affected_jobs(node: &NodeHandle, (id, name): &(NodeId, String), keep_jobs: bo
         } else {
             for found in daemon::in_batches(None, |after, max| node.jobs().jobs_of(group, after, max)) {
                 let (member, job) = found?;
-                if job.attempts.iter().any(|(key, attempt)| key.worker == *id && attempt.is_running()) {
+                // The attempt of a dead node never ends, but a later one has taken its place.
+                let round = |key: &AttemptKey| (key.epoch, key.number);
+                let mut newest = job
+                    .attempts
+                    .iter()
+                    .filter(|(key, _)| job.attempts.keys().next_back().map(round) == Some(round(key)));
+                if job.outcome.is_none() && newest.any(|(key, attempt)| key.worker == *id && attempt.is_running()) {
                     let list = if spec.on_lost == OnLost::Fail { &mut all.failing } else { &mut all.restarting };
                     list.push(label(JobId { group, member }));
                 }

@@ -351,7 +351,9 @@ impl Responder {
         let (caller, person) = self.authenticate(caller, &head.uri, &head.headers).await?;
         let ended = person.as_ref().map(|person| self.guard.sessions.ended(person.user.clone()));
         let names = name_context(&head.headers).unwrap_or_default();
-        let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?.with_names(names));
+        let mut rights = Rights::new(&self.shared.api.node, &caller, person.as_ref())?.with_names(names);
+        rights.is_from_page = head.headers.contains_key(axum::http::header::COOKIE);
+        let rights = Arc::new(rights);
         let found = self.authorize((&caller, &rights), &mut head, visit).await?;
         let is_preview = head.headers.contains_key(api::http::PREVIEW_HEADER);
         rights.noted().is_preview = is_preview;

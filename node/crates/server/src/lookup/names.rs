@@ -61,7 +61,10 @@ pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) ->
         if !context.destination.is_empty() && work.user != context.user {
             return Err(of_colleague(text, &work.user, work.id));
         }
-        caller.noted().names.insert(search.note(&work, &all, &context.user));
+        // The web UI shows whose work it is.
+        if all.len() > 1 || !caller.is_from_page {
+            caller.noted().names.insert(search.note(&work, &all, &context.user));
+        }
     }
     match work.kind {
         WorkKind::Sweep if is_best => blocking(move || search.best_trial(work)).await,

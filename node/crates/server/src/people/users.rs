@@ -157,10 +157,17 @@ fn note_remaining_work(node: &NodeHandle, user: &str) -> Result<(), daemon::Node
     let jobs: Vec<String> = node.all_groups(filter).map(|found| found.map(name)).collect::<Result<_, _>>()?;
     let services = rules::service::SERVICES.all(node)?.into_iter().filter(|(_, it)| it.user == user && !it.stopped);
     let schedules = rules::schedule::SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.user == user && !it.paused);
+    let mut skipping = BTreeSet::new();
+    for (hash, _) in node.policy()?.tokens.iter().filter(|(_, token)| token.user == user) {
+        skipping.extend(crate::schedules::made_with(node, crate::auth::rights::tokens::id_of(hash))?);
+    }
+    let schedules = Vec::from_iter(schedules.map(|(name, _)| name).filter(|name| !skipping.contains(name)));
+    let skips = ["loses its token, and skips its runs", "lose their tokens, and skip their runs"];
+    preview::effect_on(&Vec::from_iter(skipping), "schedule", skips);
     let verbs = ["of this user is not stopped", "of this user are not stopped"];
     preview::effect_on(&jobs, "job", verbs);
     preview::effect_on(&Vec::from_iter(services.map(|(name, _)| name)), "service", verbs);
-    preview::effect_on(&Vec::from_iter(schedules.map(|(name, _)| name)), "schedule", verbs);
+    preview::effect_on(&schedules, "schedule", verbs);
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::retraction::{SpoiledJob, SpoiledWork};
+use api::submit::Choices;
 use daemon::{NodeError, NodeHandle};
 use proto::experiment::marks::Retraction;
 use proto::experiment::used::{UsedFiles, used};
@@ -110,6 +111,11 @@ pub(super) async fn follow(
             (job, cause) = (whole, SpoilingCause { text: format!("has the part {}", job.id), is_input: false });
         }
     }
+    if matches!(spread.fault.kind, FaultKind::Retracted(_)) {
+        let handle = node.clone();
+        let replaced = blocking(move || replaced_jobs(&handle)).await?;
+        spread.found.jobs.iter_mut().for_each(|job| job.is_repeated = replaced.contains(&job.id));
+    }
     let mut services = BTreeSet::from_iter(std::mem::take(&mut spread.found.services));
     for &version in &spread.versions {
         services.extend(crate::versions::describe::services(node, version)?);
@@ -145,6 +151,17 @@ fn all_jobs(node: &NodeHandle) -> Result<Vec<ExaminedJob>, NodeError> {
     }
     all.sort_by_key(|job| (job.started_unix_ms, job.id));
     Ok(all)
+}
+
+/// The ids of the jobs whose rerun with new files has not failed, and was not stopped. Blocks.
+fn replaced_jobs(node: &NodeHandle) -> Result<BTreeSet<String>, NodeError> {
+    let mut replaced = BTreeSet::new();
+    for found in node.all_groups(GroupFilter { hidden: true, ..GroupFilter::default() }) {
+        let (_, group) = found?;
+        let counts = !group.marks.deleted && (!group.is_finished() || group.tally.completed > 0);
+        replaced.extend(group.submitted.filter(|_| counts).and_then(|it| Choices::of(&it.spec.env).replaces));
+    }
+    Ok(replaced)
 }
 
 /// Blocks.
@@ -337,6 +354,7 @@ impl FaultSpread<'_> {
             cause: cause.text,
             has_spoiled_input: cause.is_input,
             has_readers: false,
+            is_repeated: false,
             spoiled_files: std::mem::take(&mut self.spoiled_files),
             retracted: job.retraction.as_ref().map(|it| it.why.clone()),
             may_change: rights::has_level(&spec.project, Level::Write),

@@ -87,13 +87,17 @@ pub(crate) async fn change(
     let only_pauses = settings == ScheduleSettings { paused: Some(true), ..ScheduleSettings::default() };
     // Whoever resumes a schedule of a removed node or an ended token answers for its work from now on. So does a caller
     // with fewer rights than the work who does more than to pause it.
-    if let Some(work) = &old_work
-        && ((settings.paused == Some(false) && (work.is_from_removed(&node)? || work.has_lost_token(&node)?))
-            || (!only_pauses && work.exceeds_caller(&node)))
-    {
-        work.hand_over(&mut settings);
+    let mut owner = before.schedule.user.as_str();
+    if let Some(work) = &old_work {
+        let is_orphan = work.is_from_removed(&node)? || work.has_lost_token(&node)?;
+        if settings.paused == Some(false) && is_orphan {
+            owner = "";
+        }
+        if owner.is_empty() || (!only_pauses && work.exceeds_caller(&node)) {
+            work.hand_over(&mut settings);
+        }
     }
-    let work = Work::check(&node, &caller, &settings, Some(&before.schedule.user)).await?;
+    let work = Work::check(&node, &caller, &settings, Some(owner)).await?;
     let work = work.map(|work| work.after(old_work.as_ref())).transpose()?;
     let editing = turns::take(&node, SCHEDULES.name()).await?;
     let (old, handle) = (StoredSchedule::find(&node, &name).await?, node.clone());
@@ -123,7 +127,7 @@ fn note_effects(old: &StoredSchedule, new: &StoredSchedule) {
     let times = |it: &StoredSchedule| (it.schedule.pattern.clone(), it.schedule.timezone.clone(), it.schedule.paused);
     if times(old) != times(new) || next(old) != next(new) {
         preview::effect(next(new).map_or("it starts no further run".to_owned(), |tick| {
-            format!("its next run is at {} in {}", new.timetable.local(tick), new.schedule.timezone)
+            format!("its next run is at {}", new.timetable.local(tick))
         }));
     }
     if old.schedule.user != new.schedule.user {

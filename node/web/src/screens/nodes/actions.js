@@ -74,7 +74,7 @@ function showHandover(node) {
 
 function RemovalFields({ node, wasRefused }) {
   return html`
-    <${Handover} node=${node} />
+    <${Handover} node=${node} isShort />
     <${Checkbox} name="keep">Keep the jobs, services and schedules that were submitted on it<//>
     ${wasRefused.value && html`<${Checkbox} name="force">Remove it anyway, and lose what only it has<//>`}
   `;

@@ -37,7 +37,7 @@ function List({ nodes, running }) {
     [
       'Node',
       (node) => html`
-        <a href="#/nodes/${node.id}"><b>${node.name}</b></a>
+        <a class="breaks" href="#/nodes/${node.id}"><b>${node.name}</b></a>
         ${node.is_me && html`<span class="faint wide"> serves this page</span>`}
       `,
     ],

@@ -15,13 +15,22 @@ export const ITEM_COLUMNS = [
   ['Is on', (item) => item.held_by.join(', ') || html`<span class="worse">no node</span>`, 'from-job'],
 ];
 
-export function Handover({ node }) {
+export function Handover({ node, isShort }) {
   const { data, error } = useGet(path`/nodes/${node.id}/handover`, (state) => (state.copying.items ? 2000 : 15_000));
   if (!data) return html`<${Pending} error=${error} />`;
   const notes = handoverNotes(node.name, data, node.accepting === 'draining');
+  const items = html`<${List} columns=${ITEM_COLUMNS} rows=${data.at_risk} step=${4} />`;
   return html`
     <${ErrorNotice} error=${error} />
     ${notes.map(([kind, text]) => html`<${Notice} kind=${kind}>${text}<//>`)}
-    ${data.at_risk.length > 0 && html`<${List} columns=${ITEM_COLUMNS} rows=${data.at_risk} step=${4} />`}
+    ${
+      data.at_risk.length > 0 &&
+      (isShort
+        ? html`<details>
+            <summary>Show these items</summary>
+            ${items}
+          </details>`
+        : items)
+    }
   `;
 }

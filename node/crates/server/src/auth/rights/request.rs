@@ -24,6 +24,7 @@ pub struct Rights {
     pub(crate) from_token: Option<String>,
     pub(crate) caller: Caller,
     pub(crate) names: NameContext,
+    pub(crate) is_from_page: bool,
     noted: Mutex<Noted>,
 }
 
@@ -88,7 +89,17 @@ impl Rights {
         let named = person.filter(|_| actor.node_account.is_some() && policy.acts_for_all(&actor));
         let user = named.map_or(&actor.user, |person| &person.user).clone();
         let names = NameContext { user, project, ..NameContext::default() };
-        Ok(Self { policy, actor, via, token, from_token, caller: caller.clone(), names, noted: Mutex::default() })
+        Ok(Self {
+            policy,
+            actor,
+            via,
+            token,
+            from_token,
+            caller: caller.clone(),
+            names,
+            is_from_page: false,
+            noted: Mutex::default(),
+        })
     }
 
     /// Adds what the client says about its names. Only a caller who may submit for others can be another user.
@@ -107,8 +118,17 @@ impl Rights {
     pub(crate) fn renewed(&self, node: &NodeHandle) -> Result<Self, ApiError> {
         let (actor, via, token) = (self.actor.clone(), self.via.clone(), self.token.clone());
         let (from_token, caller, names) = (self.from_token.clone(), self.caller.clone(), self.names.clone());
-        let renewed =
-            Self { policy: node.policy()?, actor, via, token, from_token, caller, names, noted: Mutex::default() };
+        let renewed = Self {
+            policy: node.policy()?,
+            actor,
+            via,
+            token,
+            from_token,
+            caller,
+            names,
+            is_from_page: self.is_from_page,
+            noted: Mutex::default(),
+        };
         if renewed.token.is_some() && renewed.token().is_none() { Err(invalid_token()) } else { Ok(renewed) }
     }
 

@@ -141,7 +141,9 @@ pub(crate) async fn rerun(
         .any(|it| Some(it.on) != spec.options.each_checkpoint && inputs.iter().all(|(job, _)| *job != it.on))
         && !options.has("after");
     crate::params::keep_together(&submitted.spec, &spec, &mut request)?;
+    let replaces = request.bundle.is_some().then(|| id.to_string());
     change(&node, &mut spec, RerunRequest { resume: false, failed: false, ..request }).await?;
+    Choices::edit(&mut spec.env, |it| it.replaces = replaces);
     check_input(id, &spec)?;
     if takes_outputs == Some(true) {
         // Outputs are what a checkpoint of the whole directory has.
