@@ -122,7 +122,7 @@ fn the_search_follows_changes_on_other_nodes() {
     alpha.ok(&["job", "archive", &id]);
     until(&beta, "POST /search", &query, "/counts/total", json!(0));
 
-    assert_eq!(alpha.http("PUT /views/best", br#"{"route": "/jobs?x"}"#).status, 200);
+    assert_eq!(alpha.http("POST /views/best", br#"{"route": "/jobs?x"}"#).status, 200);
     until(&beta, "GET /views", &Value::Null, "/views/best/route", json!("/jobs?x"));
 }
 

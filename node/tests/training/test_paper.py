@@ -189,6 +189,15 @@ class Paper(NodesCase):
         self.write("prepare.py", PREPARE.format(rows=50))
         self.assertIn("make copy.txt anew first", self.fnode("retract", "--rerun", "--yes").stderr)
 
+    def test_a_corrected_file_that_begins_like_the_spoiled_one_is_sound(self):
+        self.train(2, 1, "--name", "first")
+        self.write("prepare.py", PREPARE.format(rows=200))
+        fault = "retract", "prepare.py", "--containing", "* 100"
+        self.ok(*fault, "--why", "too few rows", "--yes")
+        self.ok("retract", "--rerun", "--yes")
+        self.ok("wait", "first")
+        self.assertEqual([job["retracted"] for job in self.answer(*fault)["jobs"]], ["too few rows"] * 2)
+
     def test_reruns_of_arrays_and_trials_keep_their_rows(self):
         self.write("try.sh", 'echo "{\\"acc\\": ${2:-$FNODE_ARRAY_INDEX}}" > metrics.json')
         self.ok("submit", "--wait", "--array", "1-2", "--", "sh", "try.sh")

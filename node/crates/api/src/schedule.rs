@@ -148,6 +148,9 @@ pub struct ScheduleDetails {
     pub node: String,
     /// Up to 100 ticks and 20 runs that were started by hand, the newest first.
     pub history: Vec<TickInfo>,
+    /// Whether it skips its runs, because its token has ended. Resuming it takes it over.
+    #[serde(default)]
+    pub has_lost_token: bool,
     /// A warning for the user after a change. Empty: none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub warning: String,

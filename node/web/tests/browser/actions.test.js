@@ -159,7 +159,7 @@ scenario('a token names its user before it exists, and goes with that user', asy
   assert.deepEqual(await names(), ['second']);
   await open('/people');
   await menu('Remove', 'Manage guest');
-  await effects('Guest loses 1 token, and all secrets.');
+  await effects('User guest loses 1 token, and all secrets.');
   await confirm();
   assert.deepEqual(await names(), []);
 });

@@ -98,7 +98,7 @@ scenario(
     await open('/nodes');
     await manage('beta', 'Remove');
     await see('Only beta has 1 item');
-    await press('Remove beta');
+    await press('Remove the node');
     await page.getByLabel('Remove it anyway').check();
     await confirm();
     await see('1 of 1 node');

@@ -5,7 +5,6 @@ use std::fmt;
 
 use super::cuda_code::CudaCode;
 use super::{ComputeCapability, GpuVendor};
-use crate::cluster::environments::{TORCH_CODE_KEY, is_build_key};
 use crate::model::capacity::Gpu;
 
 /// With the value `0` in a job's variables, the job gets any GPU, whatever its packages are built for.
@@ -46,10 +45,10 @@ impl GpuNeeds {
         (!conditions.is_empty()).then_some(Self(conditions))
     }
 
-    /// `None` if no package is built for a GPU. `packages` has the versions by name.
+    /// `None` if no package is built for a GPU. `packages` has the versions by name, and `of_torch` what its files say.
     #[must_use]
-    pub fn of_packages(packages: &BTreeMap<String, String>) -> Option<Self> {
-        let all = || packages.iter().filter(|(name, _)| !is_build_key(name));
+    pub fn of_packages(packages: &BTreeMap<String, String>, of_torch: Option<&str>) -> Option<Self> {
+        let all = || packages.iter();
         let is_for_rocm = |(name, version): (&String, &String)| {
             name == "torch" && version.contains("+rocm") || NAMED_BY_ROCM.iter().any(|start| name.starts_with(start))
         };
@@ -57,7 +56,7 @@ impl GpuNeeds {
             // Libraries of CUDA come along with other packages, but no card can have both.
             return Self::of(vec![Condition::Rocm]);
         }
-        let mut codes = Vec::from_iter(code_of_torch(packages));
+        let mut codes = Vec::from_iter(of_torch.map_or_else(|| code_in_version_of_torch(packages), CudaCode::read));
         // torch names its architectures, which says more than the version of the runtime that it brings.
         let has_other_framework = all().any(|(name, _)| name.starts_with("jax-cuda") || name == "tensorflow");
         if codes.is_empty() || has_other_framework {
@@ -94,11 +93,8 @@ impl GpuNeeds {
     }
 }
 
-fn code_of_torch(packages: &BTreeMap<String, String>) -> Option<CudaCode> {
-    if let Some(text) = packages.get(TORCH_CODE_KEY) {
-        return CudaCode::read(text);
-    }
-    // As in `2.5.1+cu124`.
+/// As in `2.5.1+cu124`.
+fn code_in_version_of_torch(packages: &BTreeMap<String, String>) -> Option<CudaCode> {
     let (_, digits) = packages.get("torch")?.split_once("+cu")?;
     let number: u32 = digits.split('.').next()?.parse().ok()?;
     CudaCode::read(&format!("{}.{}", number / 10, number % 10))
@@ -132,8 +128,8 @@ mod tests {
 
     fn needs(packages: &str, of_torch: &str) -> Option<GpuNeeds> {
         let pairs = packages.split_whitespace().filter_map(|it| it.split_once('='));
-        let pairs = pairs.chain((!of_torch.is_empty()).then_some((TORCH_CODE_KEY, of_torch)));
-        GpuNeeds::of_packages(&pairs.map(|(name, version)| (name.to_owned(), version.to_owned())).collect())
+        let packages = pairs.map(|(name, version)| (name.to_owned(), version.to_owned())).collect();
+        GpuNeeds::of_packages(&packages, Some(of_torch).filter(|text| !text.is_empty()))
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::Done;
+use api::blob::Outputs;
 use api::job::{JobDetails, JobStatus};
 use api::options::Options;
 use api::retraction::{FaultQuery, RetractRequest, SpoiledJob, SpoiledWork};
@@ -133,7 +134,9 @@ async fn rerun_all(mut client: Client, jobs: &[SpoiledJob]) -> Result<Exit, Clie
         let obstacle = match job.spoiled_files.iter().find(is_unchanged) {
             _ if is_step => Some("run its pipeline again".to_owned()),
             _ if job.has_spoiled_input => Some("use fnode job rerun --fresh with the corrected input".to_owned()),
-            unchanged => unchanged.map(|(path, _)| format!("make {} anew first", clean(path, &[]))),
+            unchanged => {
+                unchanged.map(|(path, _)| format!("make {} anew first, without the old file", clean(path, &[])))
+            }
         };
         if let Some(how) = obstacle {
             say(&format!("fnode: job {} would get its old inputs, so it is left out; {how}", job.id));
@@ -142,6 +145,9 @@ async fn rerun_all(mut client: Client, jobs: &[SpoiledJob]) -> Result<Exit, Clie
             }
             exit = Exit::Failed;
             continue;
+        }
+        if job.has_readers {
+            remove_created_files(&mut client, earlier, &top).await?;
         }
         let mut asked = changes::asked_for(earlier)?;
         let options =
@@ -159,6 +165,24 @@ async fn rerun_all(mut client: Client, jobs: &[SpoiledJob]) -> Result<Exit, Clie
         }
     }
     Ok(exit)
+}
+
+/// Removes the unchanged files that a job has created, so that its rerun cannot build on them. The job keeps them.
+async fn remove_created_files(client: &mut Client, job: &JobDetails, top: &Path) -> Result<(), ClientError> {
+    if job.bundle.is_none() {
+        return Ok(());
+    }
+    let given: Outputs = client.get(&format!("/jobs/{}/bundle", segment(&job.line.id))).await?;
+    let given = BTreeSet::from_iter(given.files.into_iter().map(|file| file.path));
+    for file in client::fetch::changes(client, &job.line.id, true).await?.files {
+        let path = top.join(&file.path);
+        if !given.contains(&file.path) && content_of(&path).is_ok_and(|present| present == file.content) {
+            let remedy = "remove it, because it is spoiled";
+            std::fs::remove_file(&path).map_err(|source| ClientError::File { verb: "remove", path, source, remedy })?;
+            say(&format!("fnode: removed {}, which job {} has made", clean(&file.path, &[]), job.line.id));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the content ids of its results.

@@ -37,6 +37,9 @@ pub(super) async fn schedule(
         ScheduleCommand::Remove(schedule) => return print_done(&remove(&mut client, &schedule.name).await?, output),
         ScheduleCommand::Show { schedule, all } => {
             let details = details(&mut client, &schedule.name).await?;
+            if details.has_lost_token {
+                say("fnode: it skips its runs, because its token has ended; fnode schedule resume takes it over");
+            }
             let runs = details.history.iter().filter_map(|row| row.job.as_deref().or(row.pipeline.as_deref()));
             let metrics = crate::output::metric_columns::MetricColumns::read(&mut client, runs, output).await?;
             return output.finish(&details, |details| describe::overview(details, &metrics, all, output));

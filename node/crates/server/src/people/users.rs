@@ -178,7 +178,7 @@ pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Pa
     let tokens = policy.tokens.iter().filter(|(_, token)| token.user == name);
     let mut events: Vec<_> = tokens.map(|(hash, _)| unset(Key::Token(hash))).collect();
     let projects = policy.members.iter().filter(|(_, members)| members.contains_key(&name));
-    preview::effect(format!("{name} loses {}, and all secrets", preview::counted(events.len(), "token")));
+    preview::effect(format!("user {name} loses {}, and all secrets", preview::counted(events.len(), "token")));
     let names = Vec::from_iter(projects.clone().map(|(project, _)| project.clone()));
     preview::effect_on(&names, "project", ["loses this member", "lose this member"]);
     note_remaining_work(&node, &name)?;

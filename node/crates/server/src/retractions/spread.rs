@@ -69,6 +69,8 @@ struct FaultSpread<'a> {
     contents: BTreeMap<ContentId, Vec<(String, JobId)>>,
     /// The other jobs that have made the same content.
     other_writers: BTreeMap<ContentId, Vec<JobId>>,
+    /// Each content that begins with a spoiled one, and the job that may have appended to that.
+    appenders: BTreeSet<(ContentId, JobId)>,
     versions: BTreeSet<ContentId>,
     /// The name and the content of the versions that each job has made.
     made: BTreeMap<JobId, Vec<(String, ContentId)>>,
@@ -87,7 +89,7 @@ pub(super) async fn follow(
     let (all, made) = blocking(move || Ok::<_, NodeError>((all_jobs(&handle)?, made_versions(&handle)?))).await?;
     writers.update_briefly(false).await;
     let versions = BTreeSet::from_iter(if let FaultKind::Version(content) = fault.kind { Some(content) } else { None });
-    let (found, jobs, contents, other_writers, spoiled_files) = Default::default();
+    let (found, jobs, contents, other_writers, appenders, spoiled_files) = Default::default();
     let mut spread = FaultSpread {
         node,
         writers,
@@ -96,6 +98,7 @@ pub(super) async fn follow(
         jobs,
         contents,
         other_writers,
+        appenders,
         versions,
         made,
         last_used: None,
@@ -282,7 +285,7 @@ impl FaultSpread<'_> {
             if blocking(start).await? == Some(old) {
                 let makers = Vec::from_iter(self.contents[&old].iter().map(|(_, maker)| (file.path.clone(), *maker)));
                 self.contents.entry(content).or_default().extend(makers);
-                self.other_writers.insert(content, Vec::new());
+                self.appenders.insert((content, job.id));
             }
         }
         Ok(())
@@ -330,7 +333,8 @@ impl FaultSpread<'_> {
         }
         for &other in &self.other_writers[&content] {
             let ended = self.node.job(other)?.and_then(|job| Some(job.outcome?.hlc.unix_ms));
-            if !self.has(other) && ended.is_some_and(|ended| ended < reader.started_unix_ms) {
+            let is_sound = !self.has(other) && !self.appenders.contains(&(content, other));
+            if is_sound && ended.is_some_and(|ended| ended < reader.started_unix_ms) {
                 return Ok(Vec::new());
             }
         }

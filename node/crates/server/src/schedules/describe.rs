@@ -84,6 +84,7 @@ pub(super) async fn details(
         let (work, mut settings) = (Work::load(&node, &stored.schedule)?, ScheduleSettings::default());
         let schedule = info(&node, &stored, work.as_ref())?;
         let files_unix_ms = work.as_ref().and_then(|work| work.files_unix_ms);
+        let has_lost_token = work.as_ref().map_or(Ok(false), |work| work.has_lost_token(&node))?;
         work.into_iter().for_each(|work| work.fill(&mut settings));
         let history = shown(&stored.history).map(|row| tick(&node, &stored, row));
         let history = history.collect::<Result<_, _>>()?;
@@ -93,7 +94,16 @@ pub(super) async fn details(
             LabelForm::Shown.apply(&node, &stored.schedule.project, job)?;
             rights::foreign::shorten_references(job);
         }
-        Ok::<_, ApiError>(ScheduleDetails { schedule, job, pipeline, files_unix_ms, node: first, history, warning })
+        Ok::<_, ApiError>(ScheduleDetails {
+            schedule,
+            job,
+            pipeline,
+            files_unix_ms,
+            node: first,
+            history,
+            has_lost_token,
+            warning,
+        })
     };
     blocking(read).await
 }

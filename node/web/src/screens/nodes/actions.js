@@ -94,9 +94,9 @@ function remove(node) {
   }
   ask({
     title: `Remove ${node.name} from the cluster?`,
-    text: 'This cannot be undone. It gets a minute to hand its files over. To let its jobs end first, drain it.',
+    text: 'This cannot be undone. If it answers, it gets a minute to hand its files over. To let its jobs end first, drain it.',
     fields: html`<${RemovalFields} node=${node} wasRefused=${wasRefused} />`,
-    confirm: `Remove ${node.name}`,
+    confirm: 'Remove the node',
     isDangerous: true,
     change,
     run,

@@ -9,7 +9,7 @@ import { go, jobHref, pipelineHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section } from '../../ui/basics.js';
 import { FailureOfJob } from '../../ui/failures.js';
 import { List, Missing } from '../../ui/lists.js';
-import { act, Command, confirmRemoval, Menu } from '../../ui/overlays.js';
+import { act, ask, Command, confirmRemoval, Menu } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
 import { joinWords, requirements } from '../job/command.js';
 import { useJobColumns } from '../versions/results.js';
@@ -35,6 +35,23 @@ export function Result({ state, ...run }) {
   return state ? html`<${StateText} state=${state} />` : html`<${StateText} state="deleted" look="trash" />`;
 }
 
+function LostToken({ url, schedule }) {
+  const takeOver = () =>
+    ask({
+      title: `Take over ${schedule.name}?`,
+      text: 'It then runs with your rights, so check first what it runs.',
+      confirm: 'Take it over',
+      change: () => ['PATCH', url, { paused: false }],
+      done: `Resumed ${schedule.name}`,
+    });
+  return html`
+    <${Notice} kind="warning">
+      It skips its runs, because its token has ended.
+      ${mayChange(schedule) && html` <${Button} onClick=${takeOver}>Take it over<//>`}
+    <//>
+  `;
+}
+
 export function Schedule({ name }) {
   const url = path`/schedules/${name}`;
   const { data: schedule, error } = useGet(url, 10_000);
@@ -58,6 +75,7 @@ export function Schedule({ name }) {
       ${mayChange(schedule) && html`<${Actions} url=${url} schedule=${schedule} />`}
     <//>
     <${ErrorNotice} error=${error} />
+    ${schedule.has_lost_token && html`<${LostToken} url=${url} schedule=${schedule} />`}
     ${last?.state === 'failed' && html`<${LastFailed} ...${last} />`}
     <div class="columns apart">
       <${History} ...${schedule} url=${mayChange(schedule) && url} />

@@ -2,7 +2,7 @@
 //! node tells the cluster, and the job then gets no such GPU again. `proto::model::gpus::GpuNeeds` has the rule.
 
 use proto::cluster::edits::gpu_needs_event;
-use proto::cluster::environments::EnvironmentVersions;
+use proto::cluster::environments::{EnvironmentVersions, TORCH_CODE_KEY};
 use proto::model::gpus::{CHECK_VARIABLE, FITTING_GPU, GpuNeeds, USABLE_GPU};
 use proto::model::job::StartFailure;
 
@@ -26,7 +26,8 @@ pub(super) async fn check(jobs: &Jobs, run: &LocalAttempt, packages: &Environmen
     if run.reservation.gpus.is_empty() || run.spec.env.get(CHECK_VARIABLE).is_some_and(|value| value == "0") {
         return Ok(());
     }
-    let Some(needs) = GpuNeeds::of_packages(&packages.packages) else { return Ok(()) };
+    let of_torch = packages.packages.get(TORCH_CODE_KEY).map(String::as_str);
+    let Some(needs) = GpuNeeds::of_packages(&packages.packages, of_torch) else { return Ok(()) };
     let Some(unfit) = gpu_use::reserved(jobs, run).into_iter().find(|gpu| !needs.are_met_by(gpu)) else {
         return Ok(());
     };
