@@ -430,7 +430,7 @@ class TwoNodes(Lab):
         self.assertEqual({key: refused[key] for key in wanted}, wanted)
         until(lambda: self.get(f"/audit?user=bob&action={job}")["entries"])
         table = self.cli("audit", "--user", "bob", who="ada")
-        self.assertRegex(table, rf"two, loopback, token \w+ +POST /jobs +secret +{job}")
+        self.assertRegex(table, rf"two, loopback, token \w+ +secret +Submit a job or an array: {job}")
         self.assertIn("cy is no longer a member", self.cli("audit", "--action", "/members"))
         self.assertEqual({entry["user"] for entry in self.get("/audit", who="eve")["entries"]}, {"eve"})
 

@@ -86,7 +86,7 @@ class Secrets(unittest.TestCase):
         until(
             lambda: "split" in lab.call("a", "logs", job).stdout and lab.json("a", "job", "show", job).get("checkpoint")
         )
-        expected = f"whole {'*' * 22} db://dora:{'*' * 10}@host\nsplit "
+        expected = f"whole {'*' * 22} db://dora:✲✼✼*@host\nsplit "
         self.assertEqual(lab.run("a", "logs", job), expected)
         lab.run("a", "secret", "set", "KEY", input="a new value", **dora)
         lab.run("b", "shutdown")

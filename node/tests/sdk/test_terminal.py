@@ -182,7 +182,7 @@ class Terminal(unittest.TestCase):
             self.assertEqual(len(short), 18)
             self.shown(kind, "show", short)
         self.lab.run("a", "user", "add", "carl")
-        self.assertRegex(self.shown("audit"), "^TIME +USER .*ACTION")
+        self.assertRegex(self.shown("audit"), "^TIME +USER .*WHAT")
 
     def test_a_list_says_why_rows_or_values_are_missing(self):
         for words, hint in (("--where", "metric:acuracy > 0"), "no job matches"), (("--params",), "is one row"):

@@ -117,7 +117,7 @@ class Rights(SessionCase):
         for words in (["exec", job, "true"], ["forward", job, "0:80"], ["shell", "--attach", job]):
             self.refused("belongs to ada", *words, **tokens["bob"])
         self.refused("only an admin may use --debug", "exec", "--debug", job, "true", **tokens["ada"])
-        self.assertRegex(self.ok("audit", "--refused"), "bob.*sessions")
+        self.assertRegex(self.ok("audit", "--refused"), "bob.*Enter a running job: ")
         self.lab.environment.update(tokens["ada"])
         session = self.background("exec", job, "sh", "-c", "echo $$; exec sleep 1000")
         del self.lab.environment["FNODE_TOKEN"]

@@ -37,7 +37,7 @@ class Sessions(LaptopCase):
             done = self.call([*self.client, *words])
             self.assertEqual((done.returncode, done.stdout), (code, b""))
             self.assertRegex(done.stderr.decode(), f"^fnode: .*{text}.*\n$")
-        self.assertRegex(self.ok("audit", "--refused"), "ada.*sessions")
+        self.assertRegex(self.ok("audit", "--refused"), "ada.*Enter a running job: ")
 
     def test_a_connection_ends_with_its_token(self):
         self.log_in("brief")

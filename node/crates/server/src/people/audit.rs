@@ -277,7 +277,8 @@ impl Drop for Visit<'_> {
         };
         let rights = self.rights.as_deref();
         let noted = rights.map(|rights| rights.noted().clone()).unwrap_or_default();
-        let mut what = [self.summary, &noted.target].join(": ").trim_matches([':', ' ']).to_owned();
+        let first_sentence = self.summary.split(". ").next().unwrap_or_default();
+        let mut what = [first_sentence, &noted.target].join(": ").trim_matches([':', ' ']).to_owned();
         if !noted.done.is_empty() {
             what.clone_from(&noted.done);
         } else if self.status < 400 {

@@ -94,7 +94,7 @@ function remove(node) {
   }
   ask({
     title: `Remove ${node.name} from the cluster?`,
-    text: 'This cannot be undone. If it answers, it gets a minute to hand its files over. To let its jobs end first, drain it.',
+    text: 'This cannot be undone. A live node gets a minute to hand its files over. Drain it to let its jobs end.',
     fields: html`<${RemovalFields} node=${node} wasRefused=${wasRefused} />`,
     confirm: 'Remove the node',
     isDangerous: true,
