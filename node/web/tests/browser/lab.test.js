@@ -106,7 +106,12 @@ scenario(
     await press('Save now');
     await eventually(async () => {
       const { last_save: save } = await node.call('GET', '/workspaces/desk');
-      const { files } = await node.call('GET', `/workspaces/desk/files?save=${save.id}`);
+      // Only the user of the page gets these files.
+      const read = async ([url, key]) => (await fetch(url, { headers: { [key]: localStorage.getItem(key) } })).json();
+      const { files } = await page.evaluate(read, [
+        `/api/fnode/v1/workspaces/desk/files?save=${save.id}`,
+        'fnode-session-key',
+      ]);
       assert.ok(files.some(({ path }) => path === 'index.html'));
       await page.locator(`a[href$="${save.id}"]`).click();
     });
@@ -190,14 +195,15 @@ scenario('a user gets a quota, a project and a token, logs in with it, and is in
 
   await keys('g', 'a');
   await field('Action or object').fill('tokens');
-  await texts('.audit td code', ['DELETE /tokens/{id}', 'POST /tokens']);
+  await see(/token \w+ of kim was revoked/);
+  await see(/^Create a token: token \w+ for kim/);
   await field('Only refused').check();
   await see('No entry matches');
 });
 
 scenario('on a phone, a menu leads to every screen, and none is too wide', async () => {
   await page.setViewportSize({ width: 400, height: 800 });
-  const screens = { Pipelines: 'nightly', Workspaces: 'desk', People: 'kim', Audit: 'POST /users' };
+  const screens = { Pipelines: 'nightly', Workspaces: 'desk', People: 'kim', Audit: /^Create a token/ };
   for (const [title, text] of Object.entries(screens)) {
     await page.locator('.places button').click();
     await follow(title);
