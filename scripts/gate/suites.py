@@ -72,6 +72,7 @@ SPECIAL = [
     Pytest("training/with_ranks::Frameworks", "training", THOROUGH, runs_alone=True, timeout_s=2 * HOUR_S),
     Pytest("training/with_slurm::Frameworks", "training", THOROUGH, runs_alone=True),
     Pytest("training/with_slurm::Comparison", tier=THOROUGH, needs="slurm", runs_alone=True),
+    Pytest("training/with_slurm::Generated", tier=THOROUGH, needs="slurm", runs_alone=True),
     Pytest(
         "training/with_engines",
         tier=THOROUGH,

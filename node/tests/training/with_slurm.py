@@ -8,9 +8,12 @@ import sys
 import unittest
 from pathlib import Path
 
+from node.tests.gpus import gpu_machine
+from node.tests.training import generated_scripts
 from node.tests.training.nodes import BatchCase
 
 from testing import slurm
+from testing.lab import until
 
 HEADERS = """-c 2|-n2 -c3 --mem-per-cpu=1G|-N2 --ntasks-per-node=2 --mem=1500K|-N1-2 -n4|-N2 -n1|-n 8 --ntasks-per-node=4
 --tasks-per-node=2 -N2 --mem=2gb|--job=x --cpus-per-t=2 --part all|-J "a b" # -c 4|-J a#b|-J=x|-Qc2|-c2 -c3|--mincpus=3
@@ -167,6 +170,40 @@ class Comparison(BatchCase):
             expected = [line for line in (real.directory / "out").read_text().splitlines() if line.startswith("=")]
         self.assertEqual(len(expected), 21)
         self.assertEqual([line for line in self.completed(f"{job}/3") if line.startswith("=")], expected)
+
+
+@unittest.skipUnless(slurm.is_available() and gpu_machine.is_possible(), "it needs root, Slurm and a C compiler")
+class Generated(BatchCase):
+    maxDiff = None
+
+    def test_tasks_variables_gpus_and_exit_codes_agree(self):
+        self.start("a")
+        for name in "s0", "s1":
+            machine = gpu_machine.GpuMachine(self.lab.base / f"machine-{name}")
+            for number in range(generated_scripts.GPUS):
+                machine.nvidia(f"GPU-{name}-{number}", bus=number + 1)
+            self.lab.start(name, "--cpus", generated_scripts.CPUS, prefix=machine.command())
+        self.lab.meet()
+        self.ok("node", "drain", "a")
+        first, count = (int(it) for it in os.environ.get("FNODE_TEST_SCRIPTS", "0,200").split(","))
+        resources = {"cpus": generated_scripts.CPUS, "gpus": generated_scripts.GPUS}
+        with slurm.start(self.lab.base / "slurm", more="SchedulerParameters=batch_sched_delay=0", **resources) as real:
+            for seed in range(first, first + count):
+                script = generated_scripts.script(seed)
+                with self.subTest(seed=seed):
+                    self.write("job.sh", script)
+                    job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh"))["id"]
+                    there = shutil.copytree(self.project, real.directory / str(seed))
+                    number = real.run("sbatch", "--parsable", "job.sh", cwd=there).stdout.strip()
+                    shown = lambda: real("scontrol", "show", "job", number)  # noqa: B023, E731
+                    until(lambda: re.search("JobState=(COMPLETED|FAILED)", shown()), script)
+                    code = self.fnode("job", "wait", "--propagate", job).returncode
+                    ours, theirs = (results(it, None) for it in (self.get(job), there))
+                    ours["exit"], theirs["exit"] = code, int(re.search(r"ExitCode=(\d+)", shown())[1])
+                    pairs = {key: (ours.get(key), theirs.get(key)) for key in sorted({*ours, *theirs})}
+                    differences = [f"{key}:\n  here  {a!r}\n  Slurm {b!r}" for key, (a, b) in pairs.items() if a != b]
+                    logs = [self.ok("logs", job), *(path.read_text() for path in there.glob("slurm-*.out"))]
+                    self.assertFalse(bool(differences), "\n".join([script, *differences, *logs]))
 
 
 class Frameworks(BatchCase):

@@ -19,7 +19,7 @@ pub const OF_MACHINE: [&str; 9] = [
     // The way into the network.
     "http_proxy https_proxy all_proxy no_proxy HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY SSL_CERT_* *_CA_BUNDLE",
     // The job or the process from which the command is run.
-    "SLURM_* RANK LOCAL_RANK NODE_RANK WORLD_SIZE LOCAL_WORLD_SIZE MASTER_* TORCHELASTIC_* WANDB_SERVICE",
+    "SLURM_* SBATCH_* RANK LOCAL_RANK NODE_RANK WORLD_SIZE LOCAL_WORLD_SIZE MASTER_* TORCHELASTIC_* WANDB_SERVICE",
     // The login to this cluster.
     "FNODE_* FOUNDATIONS_* MLFLOW_TRACKING_* LAB_ENDPOINT LAB_API_* LAB_PROJECT",
     // Windows.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use cli::output::say;
 use client::error::plain;
+use client::submit::sbatch::table::SlurmCommand;
 use exec::process::raw_pid;
 use exec::session::SessionFrame;
 use futures::future::{join_all, try_join_all};
@@ -279,6 +280,10 @@ fn start_script(words: &[String], all: &VariableMap, copiers: &mut Vec<JoinHandl
     }
     let mut command = Command::new(interpreter[0]);
     command.args(&interpreter[1..]).arg(path).args(arguments).env_clear().envs(all).env("PWD", &directory);
+    // Some of them carry the headers here. A script that this one submits must not get those.
+    for (name, _) in SlurmCommand::Sbatch.variables() {
+        command.env_remove(name);
+    }
     let [output, errors] = files::of_script(&directory, all, copiers).map_err(|error| plain(&error))?;
     command.stdin(files::input_of_script(&directory, all)?).stdout(output).stderr(errors);
     let spawned = command.current_dir(directory).spawn();

@@ -10,6 +10,7 @@ mod placement;
 mod provided;
 mod scontrol;
 mod srun;
+mod step_plan;
 mod tasks;
 mod variables;
 

@@ -136,6 +136,13 @@ pub(crate) async fn ask(rank: u64, request: &KeeperRequest) -> Result<Vec<u8>, S
     call(rank, request, keep).await.map(|()| response)
 }
 
+/// Ends the whole job with a message, because few scripts look at exit codes. The script must not run its next line, so
+/// this returns only errors.
+pub(crate) async fn fail_job(message: String) -> Result<u8, String> {
+    ask(crate::number(&crate::own_variables(), RANK).unwrap_or(0), &KeeperRequest::Fail(message)).await?;
+    std::future::pending().await
+}
+
 pub(crate) async fn variables_of(rank: u64, names: Option<&[&str]>) -> Result<VariableMap, String> {
     let names = names.map(|names| names.iter().map(|&name| name.to_owned()).collect());
     let response = ask(rank, &KeeperRequest::Variables(names)).await?;

@@ -3,8 +3,7 @@
 use client::submit::sbatch::translation::PROVIDED_VARIABLE;
 use proto::text::matches_glob;
 
-use crate::link::{self, KeeperRequest};
-use crate::{number, own_variables, text};
+use crate::{link, own_variables, text};
 
 /// The commands of `module` that load what follows them.
 const LOADING: [&str; 6] = ["load", "add", "swap", "switch", "restore", "try-load"];
@@ -28,7 +27,7 @@ pub(crate) async fn environment(words: &[String]) -> Result<u8, String> {
     require("environment", &Vec::from_iter(words.iter().map(String::as_str))).await
 }
 
-/// Few scripts look at exit codes, so this ends the whole job unless the lab has said that it provides the `names`.
+/// Ends the job unless the lab has said that it provides the `names`.
 async fn require(kind: &str, names: &[&str]) -> Result<u8, String> {
     let own = own_variables();
     let patterns = text(&own, PROVIDED_VARIABLE);
@@ -38,9 +37,7 @@ async fn require(kind: &str, names: &[&str]) -> Result<u8, String> {
          fnode.toml",
         text(&own, "FNODE_NODE")
     );
-    link::ask(number(&own, link::RANK).unwrap_or(0), &KeeperRequest::Fail(message)).await?;
-    // The script must not run its next line. This process ends with the job.
-    std::future::pending().await
+    link::fail_job(message).await
 }
 
 fn is_provided(patterns: &str, name: &str) -> bool {

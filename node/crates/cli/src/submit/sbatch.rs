@@ -13,6 +13,8 @@ use client::Client;
 use client::error::{ClientError, plain};
 use client::options::{of_values, of_words};
 use client::submit::prepare::WorkKind;
+use client::submit::sbatch::options::of_variables;
+use client::submit::sbatch::table::SlurmCommand;
 use client::submit::sbatch::translation::{self, Translation};
 use client::submit::sbatch::{headers, interpreter, provided};
 use client::text_file;
@@ -104,7 +106,8 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, ClientError>
     let text = text_file::read(&args.dir().join(&script), SCRIPT_MAX, "name a script that you can read")?;
     interpreter(&text).map_err(wrong)?;
     let mut warnings = Vec::from_iter(slip(arguments));
-    let headers = headers::read(&text, &mut warnings).map_err(wrong)?;
+    let mut headers = headers::read(&text, &mut warnings).map_err(wrong)?;
+    headers.extend(of_variables(SlurmCommand::Sbatch, |name| std::env::var(name).ok()).map_err(wrong)?);
     let mut translation = Translation::new(headers, &args.options).map_err(wrong)?;
     let (after, of_job): (Vec<String>, Vec<String>) =
         translation.options.iter().cloned().partition(|word| !word.contains('='));

@@ -1,6 +1,7 @@
 //! Finds the `#SBATCH` lines of a script, and splits them into options.
 
-use super::options::{self, SBATCH, SlurmOptions};
+use super::options::{self, SlurmOptions};
+use super::table::SlurmCommand;
 
 /// Slurm also reads these headers of other schedulers.
 const FOREIGN: [&str; 3] = ["#PBS", "#BSUB", "#SLURM"];
@@ -34,7 +35,7 @@ pub fn read(script: &str, warnings: &mut Vec<String>) -> Result<SlurmOptions, St
 
 fn read_line(line: &str, headers: &mut SlurmOptions) -> Result<(), String> {
     let words = words(line)?;
-    match options::parse(&[SBATCH], &words, headers)?.first().map(String::as_str) {
+    match options::parse(SlurmCommand::Sbatch, &words, headers)?.first().map(String::as_str) {
         None => Ok(()),
         Some("hetjob" | "packjob" | ":") => Err("a job cannot have different parts; submit each part".to_owned()),
         Some(word) => Err(format!("{word:?} is not an option; write --NAME=VALUE, with quotes around spaces")),

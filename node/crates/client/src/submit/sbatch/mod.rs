@@ -4,6 +4,7 @@ pub mod binding;
 pub mod headers;
 pub mod options;
 mod resources;
+pub mod table;
 pub mod translation;
 pub mod values;
 

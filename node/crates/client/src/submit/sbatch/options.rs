@@ -2,43 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::table::{KnownOption, SlurmCommand, Treatment};
+
 /// The last value of each option, by its long name. It is empty for a flag.
 pub type SlurmOptions = BTreeMap<&'static str, String>;
-
-/// All options of `sbatch`, also those that are refused, because they decide what an abbreviation means. A letter
-/// after `/` is the short form. `=` marks a required value, and `?` an optional one.
-pub const SBATCH: &str = "account/A= acctg-freq= array/a= batch= bb= bbf= begin/b= chdir/D= \
-    cluster-constraint= clusters/M= comment= constraint/C= container= contiguous core-spec/S= cores-per-socket= \
-    cpu-freq= cpus-per-gpu= cpus-per-task/c= deadline= delay-boot= dependency/d= distribution/m= error/e= exclude/x= \
-    exclusive? export= export-file= extra-node-info/B= get-user-env? gid= gpu-bind= gpu-freq= gpus/G= gpus-per-node= \
-    gpus-per-socket= gpus-per-task= gres= gres-flags= help/h hint= hold/H ignore-pbs input/i= job-name/J= \
-    kill-on-invalid-dep= licenses/L= mail-type= mail-user= mcs-label= mem= mem-bind= mem-per-cpu= mem-per-gpu= \
-    mincpus= network= nice? no-kill/k? no-requeue nodefile/F= nodelist/w= nodes/N= ntasks/n= ntasks-per-core= \
-    ntasks-per-gpu= ntasks-per-node= ntasks-per-socket= open-mode= output/o= overcommit/O oversubscribe/s parsable \
-    partition/p= power= prefer= priority= profile= propagate? qos/q= quiet/Q reboot requeue reservation= signal= \
-    sockets-per-node= spread-job switches= tasks-per-node= test-only thread-spec= threads-per-core= time/t= time-min= \
-    tmp= uid= usage use-min-nodes verbose/v version/V wait/W wait-all-nodes= wckey= wrap= \
-    container-image= extra= oom-kill-step? quotatype= resv-ports? segment= stepmgr tres-bind=";
-/// What `srun` has in addition, or with another meaning.
-pub const SRUN: &str = "cpu-bind= cpu_bind= exact jobid= kill-on-bad-exit/K? label/l mpi= multi-prog overlap \
-    preserve-env/E pty relative/r= unbuffered/u wait/W= whole";
-
-#[derive(Clone, Copy)]
-struct KnownOption {
-    name: &'static str,
-    short: Option<char>,
-    needs_value: bool,
-    allows_value: bool,
-}
-
-fn known(tables: &[&'static str]) -> Vec<KnownOption> {
-    let entry = |text: &'static str| {
-        let names = text.trim_end_matches(['=', '?']);
-        let (name, short) = names.split_once('/').unwrap_or((names, ""));
-        KnownOption { name, short: short.chars().next(), needs_value: text.ends_with('='), allows_value: names != text }
-    };
-    tables.iter().copied().flat_map(str::split_whitespace).map(entry).collect()
-}
 
 fn by_name(known: &[KnownOption], given: &str) -> Result<KnownOption, String> {
     let near: Vec<KnownOption> = known.iter().copied().filter(|option| option.name.starts_with(given)).collect();
@@ -54,11 +21,11 @@ fn by_name(known: &[KnownOption], given: &str) -> Result<KnownOption, String> {
 
 /// Adds the options at the beginning of `words` to `found`, and returns the remaining words.
 pub fn parse<'a>(
-    tables: &[&'static str],
+    command: SlurmCommand,
     mut words: &'a [String],
     found: &mut SlurmOptions,
 ) -> Result<&'a [String], String> {
-    let known = known(tables);
+    let known = Vec::from_iter(command.options());
     while let Some((word, rest)) = words.split_first().filter(|(word, _)| word.len() > 1 && word.starts_with('-')) {
         words = rest;
         let mut given = Vec::new();
@@ -84,13 +51,46 @@ pub fn parse<'a>(
                 None if needs_value => words.split_off_first().ok_or(format!("--{name} has no value; add one"))?,
                 value => value.unwrap_or_default(),
             };
-            if name == "requeue" {
-                found.remove("no-requeue");
-            }
-            found.insert(if name == "tasks-per-node" { "ntasks-per-node" } else { name }, value.to_owned());
+            insert(found, name, value)?;
         }
     }
     Ok(words)
+}
+
+/// The options that the input variables of `command` give. `read` returns the value of a variable.
+pub fn of_variables(command: SlurmCommand, read: impl Fn(&str) -> Option<String>) -> Result<SlurmOptions, String> {
+    let mut found = SlurmOptions::new();
+    for (variable, option) in command.variables() {
+        let is_off = |value: &str| value.is_empty() || (!option.needs_value && ["0", "no"].contains(&value));
+        if let Some(value) = read(variable).filter(|value| !is_off(value)) {
+            if let Treatment::Refused(remedy) = option.treatment {
+                return Err(format!("fnode cannot honour the variable {variable}; {remedy}"));
+            }
+            insert(&mut found, option.name, if option.allows_value { &value } else { "" })?;
+        }
+    }
+    Ok(found)
+}
+
+/// Options that say the same are stored under one name.
+fn insert(found: &mut SlurmOptions, name: &'static str, value: &str) -> Result<(), String> {
+    if name == "requeue" {
+        found.remove("no-requeue");
+    }
+    if name != "tres-per-task" {
+        found.insert(if name == "tasks-per-node" { "ntasks-per-node" } else { name }, value.to_owned());
+        return Ok(());
+    }
+    for part in value.split(',').map(|part| part.replace('=', ":")) {
+        let gpus = ["gres/gpu:", "gres:gpu:"].iter().find_map(|start| part.strip_prefix(start));
+        let (name, amount) = match (part.strip_prefix("cpu:"), gpus) {
+            (Some(cpus), _) => ("cpus-per-task", cpus),
+            (_, Some(gpus)) => ("gpus-per-task", gpus),
+            _ => return Err(format!("--{name}={value} cannot be used; write for example cpu=4,gres/gpu=1")),
+        };
+        found.insert(name, amount.to_owned());
+    }
+    Ok(())
 }
 
 /// Removes an option, and reads its value. `remedy` says what `read` accepts.
@@ -115,7 +115,7 @@ mod tests {
 
     fn read(line: &str) -> Result<String, String> {
         let (words, mut found) = (line.split(' ').map(str::to_owned).collect::<Vec<_>>(), SlurmOptions::new());
-        let rest = parse(&[SRUN, SBATCH], &words, &mut found)?.join(" ");
+        let rest = parse(SlurmCommand::Srun, &words, &mut found)?.join(" ");
         Ok(found.iter().map(|(name, value)| format!("{name}={value} ")).collect::<String>() + &rest)
     }
 
@@ -124,6 +124,23 @@ mod tests {
         let all = "job-name=x kill-on-bad-exit= label= mem=1 ntasks=2 wait=5 python -n 3";
         assert_eq!(read("-ln2 --job-n x -K --mem=1 -W 5 python -n 3").as_deref(), Ok(all));
         assert_eq!(read("--tasks-per-node 2 -- -x").as_deref(), Ok("ntasks-per-node=2 -x"));
+    }
+
+    #[test]
+    fn resources_of_a_task_are_those_of_the_older_options() {
+        let all = "cpus-per-task=4 gpus-per-task=a100:2 x";
+        assert_eq!(read("--tres-per-task=cpu=4,gres/gpu:a100=2 x").as_deref(), Ok(all));
+        assert!(read("--tres-per-task=license/matlab=1 x").is_err());
+    }
+
+    #[test]
+    fn each_command_reads_its_own_variables() {
+        let given = [("SBATCH_GRES", "gpu:1"), ("SLURM_GRES", "none"), ("SLURM_OVERLAP", "0"), ("SLURM_LABELIO", "1")];
+        let read = |name: &str| given.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+        assert_eq!(of_variables(SlurmCommand::Sbatch, read), Ok([("gres", "gpu:1".to_owned())].into()));
+        let of_step = [("gres", "none".to_owned()), ("label", String::new())];
+        assert_eq!(of_variables(SlurmCommand::Srun, read), Ok(of_step.into()));
+        assert!(of_variables(SlurmCommand::Srun, |name| (name == "SLURM_TASK_PROLOG").then(|| "x".into())).is_err());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use api::submit::{parse_array, signal_name};
 use proto::model::batch;
 
 use super::options::{SlurmOptions, take};
+use super::table::SlurmCommand;
 use super::{resources, values};
 use api::options::Options;
 
@@ -19,34 +20,6 @@ pub const IMAGE_VARIABLE: &str = "SBATCH_CONTAINER";
 
 /// The modules and the environments that the job's own environment replaces, separated by commas.
 pub const PROVIDED_VARIABLE: &str = "SBATCH_PROVIDED";
-
-/// Headers without which the script computes the same, and what to use instead.
-const IGNORED: [(&str, &str); 5] = [
-    (
-        "reservation licenses clusters cluster-constraint mcs-label bb bbf quotatype",
-        "only a cluster with Slurm has that",
-    ),
-    ("mail-type mail-user", "fnode webhook sends notifications"),
-    ("account qos nice priority wckey comment", "see --project, --priority and --preemptible"),
-    (
-        "hint threads-per-core ntasks-per-core ntasks-per-socket sockets-per-node cores-per-socket cpu-freq gpu-freq \
-         mem-bind gres-flags core-spec thread-spec extra-node-info",
-        "tasks are not bound to parts of a node",
-    ),
-    (
-        "acctg-freq contiguous get-user-env kill-on-invalid-dep network no-kill oversubscribe parsable power prefer \
-         profile propagate quiet spread-job switches time-min tmp use-min-nodes verbose wait-all-nodes batch deadline \
-         delay-boot extra oom-kill-step reboot resv-ports segment stepmgr",
-        "fnode has no such setting",
-    ),
-];
-/// Remedies for common headers that are refused.
-const REFUSED: [(&str, &str); 4] = [
-    ("container-image", "remove it, and give --image before --sbatch"),
-    ("begin", "remove it; fnode schedule starts jobs at a time"),
-    ("hold", "remove it; fnode job hold holds a waiting job"),
-    ("container", "remove it, and give --image before --sbatch"),
-];
 
 #[derive(Debug, Default)]
 pub struct Translation {
@@ -80,15 +53,14 @@ impl Translation {
         resources::translate(&mut headers, given, &mut out)?;
         out.add_limits(&mut headers, given)?;
         out.add_array(&mut headers, given)?;
+        let mut ignored = BTreeMap::<&str, Vec<&str>>::new();
         for (name, value) in &headers {
             out.add(name, value)?;
-        }
-        for (names, hint) in IGNORED {
-            let found: Vec<&str> = names.split(' ').filter(|name| headers.contains_key(name)).collect();
-            if !found.is_empty() {
-                out.warnings.push(format!("ignoring --{}; {hint}", found.join(", --")));
+            if let Ok(hint) = SlurmCommand::Sbatch.may_ignore(name) {
+                ignored.entry(hint).or_default().push(name);
             }
         }
+        out.warnings.extend(ignored.iter().map(|(hint, names)| format!("ignoring --{}; {hint}", names.join(", --"))));
         Ok(out)
     }
 
@@ -190,11 +162,7 @@ impl Translation {
             "no-requeue" => self.option("on-lost", "fail"),
             "wait" => self.options.push("--propagate".to_owned()),
             "test-only" => self.options.push("--dry-run".to_owned()),
-            _ if is_ignored(name) => {}
-            _ => {
-                let remedy = REFUSED.iter().find(|refused| refused.0 == name).map_or("remove it", |refused| refused.1);
-                return Err(format!("fnode cannot honour --{name}; {remedy}"));
-            }
+            _ => return SlurmCommand::Sbatch.may_ignore(name).map(drop),
         }
         Ok(())
     }
@@ -259,10 +227,6 @@ impl Translation {
             self.option("env", item);
         }
     }
-}
-
-pub fn is_ignored(name: &str) -> bool {
-    IGNORED.iter().any(|(names, _)| has(names, name))
 }
 
 fn has(names: &str, name: &str) -> bool {
