@@ -169,8 +169,8 @@ impl Build {
             // Without uv, the environment has pip, and `pip` in a job must not be that of the node. Some Pythons lack it.
             if matches!(self.recipe.install, Install::Requirements | Install::Poetry) && self.below.is_none() {
                 let mut add_pip = self.command(&venv.join("bin/python"));
-                add_pip.args(["-Im", "ensurepip", "--default-pip"]);
-                let _ = self.step("python -m ensurepip", add_pip).await;
+                add_pip.args(["-Ic", include_str!("bundled_pip.py")]).arg(uv);
+                let _ = self.step("adding pip", add_pip).await;
             }
         } else {
             let mut create = self.command(&self.interpreter);
@@ -249,8 +249,6 @@ impl Build {
         // The caches are on the same file system as the environments, so uv can link files instead of copying them.
         command.env("UV_CACHE_DIR", self.cache_for("uv", Some(Vec::new()))).env("PIP_CACHE_DIR", place.join(PIP_CACHE));
         command.env("UV_PYTHON_DOWNLOADS", "never").env("UV_NO_PROGRESS", "1").env("NO_COLOR", "1");
-        // Jobs cannot write to the environment. Without this, each job would compile the modules that it imports.
-        command.env("UV_COMPILE_BYTECODE", "1");
         command.env("PYTHONUNBUFFERED", "1").env("PYTHONNOUSERSITE", "1");
         command.envs(PROCESS_COUNTS.map(|name| (name, self.cpus.to_string())));
         // Each of these would multiply that number.

@@ -51,6 +51,12 @@ impl Build {
             _ => self.install_with_pip(&[]).await,
         };
         installed.map_err(|error| self.naming_unset_variable(error))?;
+        if self.tool() != "conda" && python.exists() {
+            let mut compile = self.command(&python);
+            compile.args(["-ISc", include_str!("bytecode.py")]).arg(self.cache().join("bytecode"));
+            compile.arg(self.store.venv(&self.key).join("lib"));
+            self.step("compiling the modules", compile).await?;
+        }
         if !self.recipe.is_project || self.recipe.tree.is_none() || !python.exists() {
             return Ok(());
         }
@@ -199,7 +205,7 @@ impl Build {
             install.env("UV_DEFAULT_INDEX", self.secrets.expand(&main)).env_remove("UV_INDEX_URL");
         }
         if matches!(recipe.install, Install::Requirements | Install::PyLock) {
-            install.args(["pip", "install", "--compile-bytecode", "--python"]).arg(self.python_of_venv());
+            install.args(["pip", "install", "--python"]).arg(self.python_of_venv());
             self.add_requirements(install.args(self.settings.has_no_index().then_some("--no-index")));
             let is_set = |name| install.as_std().get_envs().any(|(other, _)| other == name);
             let has_extra_of_pip =
@@ -210,7 +216,7 @@ impl Build {
             }
             return ("uv pip install", install);
         }
-        install.args(["sync", "--compile-bytecode", "--project"]).arg(self.directory());
+        install.args(["sync", "--project"]).arg(self.directory());
         install.env("UV_PROJECT_ENVIRONMENT", self.store.venv(&self.key));
         if recipe.install == Install::UvSync {
             install.args(["--frozen", "--no-install-project", "--no-dev"]);
@@ -251,7 +257,7 @@ impl Build {
         create.args(["-m", "venv"]).args(self.uv.as_ref().map(|_| "--without-pip")).arg(&venv);
         let mut install = self.command(self.uv.as_ref().unwrap_or(&python));
         match self.uv {
-            Some(_) => install.args(["pip", "install", "--python"]).arg(&python).env_remove("UV_COMPILE_BYTECODE"),
+            Some(_) => install.args(["pip", "install", "--python"]).arg(&python),
             None => install.args(PIP_INSTALL).arg("--no-compile"),
         };
         install.args(["--quiet", tool]);
