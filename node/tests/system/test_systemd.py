@@ -214,6 +214,29 @@ class Service(unittest.TestCase):
         self.assertEqual(machine.run(f"set +e; {{ {left}; }} 2>/dev/null; true"), "")
 
 
+class UserService(unittest.TestCase):
+    def test_a_node_of_node_add_limits_its_jobs_and_restarts_beside_them(self):
+        machine.run("""
+            systemctl start systemd-logind && loginctl enable-linger ada && systemctl start user@$(id -u ada)
+            mkdir -p /root/bin && cat > /root/bin/ssh <<'SSH' && chmod +x /root/bin/ssh
+#!/bin/bash
+exec runuser -u ada -- env -i -C /home/ada HOME=/home/ada PATH=/usr/bin XDG_RUNTIME_DIR=/run/user/$(id -u ada) sh -c "${@: -1}"
+SSH
+        """)
+        start()
+        self.addCleanup(machine.run, "systemctl stop fnode fnode-jobs; rm -f /tmp/go /tmp/starts")
+        options = "--name far --listen 127.0.0.1:0 --api 127.0.0.1:0"
+        machine.run(f"PATH=/root/bin:$PATH {FNODE} node add far -- {options}")
+        answer = machine.run(f"{SUBMIT} --json --node far --memory {MEMORY} -- sh -c {shlex.quote(WAITING_JOB)} 2>/dev/null")
+        job = json.loads(answer)["id"]
+        holds_soon("[ -s /tmp/starts ]")
+        machine.run("/root/bin/ssh 'systemctl --user restart fnode-lab'")
+        machine.run(f"touch /tmp/go && {FNODE} job wait {job}")
+        self.assertEqual(machine.run(f"cat /tmp/starts; {FNODE} logs {job} | tail -n 1").split(), ["1", str(MEMORY)])
+        machine.run("/root/bin/ssh 'systemctl --user stop fnode-jobs-lab && ! systemctl --user is-active fnode-lab'")
+        machine.run(f"{FNODE} node remove far --yes")
+
+
 class SharedHome(unittest.TestCase):
     def test_the_first_example_works_on_nfs_with_machines_from_one_image(self):
         machine.run("""

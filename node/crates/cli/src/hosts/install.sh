@@ -8,6 +8,7 @@ dir=$HOME/.local/share/fnode/machines/$machine
 program=$dir/fnode
 unit=fnode-$machine.service
 unit_file=$HOME/.config/systemd/user/$unit
+jobs_unit=fnode-jobs-$machine.service
 created= is_locked= is_replaced= is_new= was_running= has_new_unit= has_new_linger= home= home_existed=
 
 report() { echo "fnode-add $*"; }
@@ -28,7 +29,7 @@ start() {
 undo() {
     if [ -n "$is_replaced" ]; then
         stop ${is_new:+--jobs}
-        [ -z "$has_new_unit" ] || { systemctl --user disable "$unit"; rm -f "$unit_file"; }
+        [ -z "$has_new_unit" ] || { systemctl --user disable "$unit"; systemctl --user stop "$jobs_unit"; rm -f "$unit_file" "${unit_file%/*}/$jobs_unit"; }
         [ -z "$has_new_linger" ] || loginctl disable-linger
         for file in fnode start; do
             if [ -e "$dir/old/$file" ]; then mv -f "$dir/old/$file" "$dir/$file"; else rm -f "$dir/$file"; fi
@@ -51,14 +52,30 @@ can_have_service() {
     loginctl --no-ask-password enable-linger && has_new_linger=1
 } >/dev/null 2>&1 </dev/null
 
-write_unit() {
-    make_directory "${unit_file%/*}" && has_new_unit=1 && cat >"$unit_file" <<UNIT
+# The units of scripts/packaging, for one user. Those files have the reasons.
+write_units() {
+    cat >"${unit_file%/*}/$jobs_unit" <<UNIT || return
 [Unit]
-Description=fnode
+Description=Jobs of fnode
 ConditionHost=$(uname -n)
 
 [Service]
-Environment=FNODE_RESPAWN=0
+Delegate=yes
+TasksMax=infinity
+ExecStart=-/bin/sleep infinity
+RemainAfterExit=yes
+TimeoutStopSec=25min
+ExecStop=-/bin/sh -c 'list=/sys/fs/cgroup\$\$(systemctl --user show --value -p ControlGroup %n)/fnode-node/cgroup.procs; kill \$\$(cat \$\$list); while grep -q . \$\$list; do sleep 0.2; done'
+UNIT
+    cat >"$unit_file" <<UNIT
+[Unit]
+Description=fnode
+ConditionHost=$(uname -n)
+Requires=$jobs_unit
+After=$jobs_unit
+
+[Service]
+Environment=FNODE_RESPAWN=0 FNODE_JOBS_UNIT=$jobs_unit
 ExecStart=/bin/sh "%h/.local/share/fnode/machines/$machine/start"
 Restart=on-failure
 KillMode=process
@@ -137,12 +154,15 @@ if [ -n "$is_new" ]; then
     report "new $("$program" --home "$home" node show | sed -n 's/^id  *//p')"
     if can_have_service; then
         stop --jobs
-        write_unit || fail "cannot write $unit_file"
+        make_directory "${unit_file%/*}" && has_new_unit=1 && write_units || fail "cannot write $unit_file"
         said=$(systemctl --user enable "$unit" 2>&1 && start) || fail "cannot start $unit: $said"
     fi
 else
     report step restarting the node, while its jobs continue
     stop
+    if [ -e "$unit_file" ] && [ ! -e "${unit_file%/*}/$jobs_unit" ]; then
+        said=$(write_units 2>&1 && systemctl --user daemon-reload 2>&1) || fail "cannot write $unit_file: $said"
+    fi
     said=$(start) || fail "$said"
 fi
 

@@ -1,4 +1,4 @@
-//! Moves the runner from the systemd unit of the daemon into the unit for jobs (`scripts/fnode-jobs.service`).
+//! Moves the runner from the systemd unit of the daemon into the unit for jobs (`scripts/packaging/fnode-jobs.service`).
 //!
 //! A cgroup that passes controllers to the cgroups of jobs cannot take processes. If it were the daemon's, systemd could
 //! not start the daemon again while jobs run. Only the cgroup changes: user, limits and variables remain the daemon's.
@@ -22,7 +22,10 @@ pub(super) fn enter() -> Result<bool, String> {
 fn attach(unit: &str, subgroup: &str) -> Result<(), String> {
     let manager = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
     let call = ["AttachProcessesToUnit", "ssau", unit, subgroup, "1", &std::process::id().to_string()];
-    let output = Command::new("busctl").arg("call").args(manager).args(call).stdin(Stdio::null()).output();
+    // The units of `fnode node add` belong to the manager of a user.
+    let own = std::fs::read_to_string("/proc/self/cgroup").map_err(|error| format!("cannot read its cgroup: {error}"))?;
+    let bus = if own.contains("/user@") { "--user" } else { "--system" };
+    let output = Command::new("busctl").args([bus, "call"]).args(manager).args(call).stdin(Stdio::null()).output();
     match output {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
