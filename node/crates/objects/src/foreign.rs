@@ -6,6 +6,7 @@ use object_store::{ObjectMeta, ObjectStoreExt as _};
 use proto::model::place::Place;
 
 use super::clouds::Retries;
+use super::empty_segments::EMPTY;
 use super::{Objects, StorageError, Why};
 
 pub struct ForeignObject {
@@ -47,11 +48,13 @@ impl Objects {
         let mut found = Vec::new();
         for meta in store.list(Some(&key)).try_collect::<Vec<_>>().await.map_err(failed)? {
             let path = meta.location.as_ref().get(place.prefix.len()..).unwrap_or_default().trim_start_matches('/');
+            // As for a file system, two slashes mean one.
+            let path = format!("{path}/").replace(EMPTY, "").trim_end_matches('/').to_owned();
             // Consoles mark a folder with an empty object. The list has its name without the last slash.
             let is_folder =
                 meta.size == 0 && matches!(store.head(&meta.location).await, Err(object_store::Error::NotFound { .. }));
             if !path.is_empty() && !is_folder {
-                found.push(ForeignObject { path: path.to_owned(), meta });
+                found.push(ForeignObject { path, meta });
             }
         }
         Ok(if found.is_empty() { Vec::from_iter(single) } else { found })

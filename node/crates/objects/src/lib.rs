@@ -7,6 +7,7 @@
 mod client;
 mod clouds;
 mod credentials;
+mod empty_segments;
 mod error;
 mod foreign;
 pub mod http;
