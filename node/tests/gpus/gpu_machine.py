@@ -20,6 +20,7 @@ COLUMNS.update(holders="-", name="NVIDIA A100-PCIE")
 # Without its capabilities for files, root also cannot open a closed device.
 ENTER = """set -e
 for name in null zero random urandom shm; do mount --bind "/dev/$name" "$0/dev/$name"; done
+for card in "$0"/dev/nvidia[0-9]; do [ ! -e "$card" ] || mount --bind /dev/zero "$card"; done
 mount --rbind "$0/dev" /dev
 mount --bind "$0/sys/class" /sys/class
 mount --bind "$0/sys/bus" /sys/bus
@@ -104,6 +105,12 @@ class GpuMachine:
         self.write("dev/nvidiactl")
         if bus:
             self.plug(bus, NVIDIA, "nvidia", switch)
+
+    def with_device_files(self):
+        """Gives each card a real device. It needs the compiler's option -DDEVICES, with which NVML also plays CUDA."""
+        for minor in range(len(self.devices)):
+            self.write(f"dev/nvidia{minor}")
+        (self.root / "lib/libcuda.so.1").symlink_to(self.library)
 
     def change(self, uuid, **columns):
         self.devices[uuid].update(columns)

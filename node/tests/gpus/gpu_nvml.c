@@ -27,11 +27,28 @@ static struct state load(void) {
 
 #define DEVICE struct device it = load().all[handle]; if (it.error || !it.uuid[0]) return it.error ? it.error : GPU_IS_LOST
 
+#ifdef DEVICES
+// Like the driver, this leaves out the cards whose files cannot be opened. Their numbers run against the bus.
+static unsigned minor_of(long handle) { return load().count - handle; }
+static int is_open(long handle) {
+    char path[32];
+    sprintf(path, "/dev/nvidia%u", minor_of(handle));
+    FILE *file = fopen(path, "r");
+    return file && !fclose(file);
+}
+int nvmlDeviceGetMinorNumber(long handle, unsigned *out) { *out = minor_of(handle); return SUCCESS; }
+int nvmlDeviceGetCount_v2(unsigned *out);
+int cuInit(unsigned flags) { return SUCCESS; }
+int cuDeviceGetCount(unsigned *out) { return nvmlDeviceGetCount_v2(out); }
+#else
+#define is_open(handle) 1
+#endif
+
 // The handle of the device with this index among those with this parent, or 0.
 static long find(long parent, unsigned index) {
     struct state state = load();
     for (long handle = 1; handle <= state.count; handle++)
-        if (state.all[handle].parent == parent && index-- == 0) return handle;
+        if (state.all[handle].parent == parent && is_open(handle) && index-- == 0) return handle;
     return 0;
 }
 

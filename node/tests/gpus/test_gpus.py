@@ -26,6 +26,19 @@ until [ -e up ]; do sleep 0.1; done
 srun -n1 echo second > next 2>&1; wait; cut -c1-13 next
 docker run -it -e A --gpus all image --gpus all
 """
+# Prints the card that is the first for CUDA, as a script gets it that sets CUDA_VISIBLE_DEVICES=0.
+FIRST_CARD = """import ctypes, os
+driver, card, uuid = ctypes.CDLL("libcuda.so.1"), ctypes.c_long(), ctypes.create_string_buffer(96)
+driver.nvmlDeviceGetHandleByIndex_v2(0, ctypes.byref(card)) or driver.nvmlDeviceGetUUID(card, uuid, 96)
+print("first", uuid.value.decode() or "none", "of", os.environ["CUDA_VISIBLE_DEVICES"] or "none")
+"""
+ENGINES = """docker run --gpus all image
+docker run --gpus device=$CUDA_VISIBLE_DEVICES -e A=1 image
+docker run --gpus=1 --env NVIDIA_VISIBLE_DEVICES=1 image --gpus 1
+podman run --rm --gpus all --device /dev/fuse image
+podman run --device=nvidia.com/gpu=0 image
+docker run --gpus device=2 image 2> /dev/null || echo refused
+"""
 # A Docker that works up to the creation of a job's container. It records the options of that call.
 DOCKER = """case "$1" in
 info) echo '{{"KernelVersion": "'$(uname -r)'", "Name": "'$(uname -n)'", "CDISpecDirs": ["{0}/cdi"]}}' ;;
@@ -110,6 +123,41 @@ class Gpus(cases.Nodes):
         expected = ["1 1", "2 2", "0:2", "1:1", "first 1,2", "srun: waiting", "second"]
         expected.append('run -it -e A --gpus "device=1,2" image --gpus all')
         self.assertEqual([line for line in log.splitlines() if not line.startswith("fnode")], expected)
+
+    @pytest.mark.gate
+    def test_a_job_cannot_open_the_cards_of_others(self):
+        self.machine = gpu_machine.GpuMachine(self.path("devices"), ("cc", "-DDEVICES"))
+        self.cards(3)
+        self.machine.with_device_files()
+        for engine in "docker", "podman":
+            self.machine.program(engine, 'echo "$@"')
+        self.start("--cpus", "2", offers=3, FNODE_CONTAINERS="off")
+        busy = self.submit("--gpus", "1", script="sleep 1000")
+        until(lambda: self.job(busy)["state"] == "running")
+        self.write("work/first.py", FIRST_CARD)
+        self.write("work/engines.sh", ENGINES)
+
+        def lines(*arguments):
+            log = self.fnode("submit", "--follow", "--cpus", "0.1", "--no-env", "work", *arguments)
+            return [line for line in log.splitlines() if not line.startswith("fnode")]
+
+        # Later jobs of an array start warm.
+        for options, card in (("--gpus", "2"), "GPU-1 of 0,1"), ((), "none of none"):
+            self.assertEqual(lines(*options, "--", "python3", "first.py"), [f"first {card}"])
+            found = lines(*options, "--warm", "--array", "0-3%1", "--", "python3", "first.py")
+            self.assertEqual([line.partition("first ")[2] for line in found if "first " in line], [card] * 4)
+        session = self.fnode("exec", busy, "--", "python3", "-c", FIRST_CARD)
+        self.assertEqual(session.strip(), "first GPU-0 of 0")
+        expected = [
+            'run --gpus "device=1,2" image',
+            'run --gpus "device=1,2" -e A=1 image',
+            'run --gpus "device=1" --env NVIDIA_VISIBLE_DEVICES=2 image --gpus 1',
+            "run --rm --device=nvidia.com/gpu=1 --device=nvidia.com/gpu=2 --device /dev/fuse image",
+            "run --device=nvidia.com/gpu=1 image",
+            "refused",
+        ]
+        self.assertEqual(lines("--gpus", "2", "--", "sh", "engines.sh"), expected)
+        self.assertRegex(self.inside("doctor").stdout, "gpu isolation +a job can open only its own GPUs")
 
     def test_jobs_get_the_cards_that_they_ask_for(self):
         self.machine.nvidia("GPU-d", bus=1, model="L4")

@@ -9,7 +9,7 @@ use proto::cluster::environments::NO_ENVIRONMENTS_FACT;
 
 use crate::files_disk::free_for_jobs;
 use crate::spawn::lock;
-use exec::inventory::gpu::{Benchmark, GpuReport, GpuUsage};
+use exec::inventory::gpu::{Benchmark, CardDevices, GpuReport, GpuUsage};
 use exec::inventory::{Caps, Inventory};
 use local::home::Home;
 
@@ -35,6 +35,7 @@ pub(crate) struct Machine {
     gpu_notes: Arc<Mutex<Vec<String>>>,
     /// Of all GPUs that have worked since the start. `None` before the first reading.
     gpu_generations: Arc<Mutex<Option<BTreeSet<String>>>>,
+    card_devices: Arc<Mutex<CardDevices>>,
 }
 
 impl Machine {
@@ -57,6 +58,7 @@ impl Machine {
             reserved: Arc::default(),
             gpu_notes: Arc::default(),
             gpu_generations: Arc::default(),
+            card_devices: Arc::default(),
         }
     }
 
@@ -146,6 +148,11 @@ impl Machine {
         if all.is_empty() { "no GPU".to_owned() } else { all.join(", ") }
     }
 
+    /// The device files of the cards, as of the last reading.
+    pub(crate) fn card_devices(&self) -> CardDevices {
+        lock(&self.card_devices).clone()
+    }
+
     /// See [`Inventory::try_cuda`].
     pub(crate) fn try_cuda(&self, cards: &BTreeSet<String>) {
         self.inventory.try_cuda(cards);
@@ -154,6 +161,7 @@ impl Machine {
     fn read_gpus(&self, benchmark: Benchmark, own: &BTreeSet<String>, logged: &mut Vec<String>) -> GpuReport {
         let mut report = self.inventory.probe_gpus(self.known_limits().1.gpus, benchmark);
         lock(&self.gpu_generations).get_or_insert_default().extend(report.generations());
+        lock(&self.card_devices).clone_from(&report.devices);
         let of_others = &*lock(&self.reserved) - own;
         let reserved: BTreeSet<String> =
             of_others.iter().map(|entry| proto::model::gpus::card_of(entry).to_owned()).collect();

@@ -272,7 +272,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let containers = crate::jobs::containers::Containers::new(config.containers.clone());
     let (tokens, variables) =
         (JobTokens::new(config.api, &seed), crate::jobs::prepare::inherited::variables(&config.job_variables));
-    let variables = crate::jobs::prepare::tools::with_docker(&config.home, variables);
+    let variables = crate::jobs::prepare::tools::with_engines(&config.home, variables);
     let shared_directory = config.shared_directory.clone();
     let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables, shared_directory };
     let replication = Arc::new(Replication::new(context.clone(), config.retention.bytes_max));

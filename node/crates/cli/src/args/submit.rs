@@ -24,7 +24,7 @@ EXAMPLES:
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
   fnode submit --quiet -- python train.py      print only the id
-  fnode submit --no-bundle --wait --propagate -- nvidia-smi";
+  fnode submit --no-bundle --wait --propagate --gpus 1 -- nvidia-smi";
 
 pub(crate) const RUN_EXAMPLES: &str = "\
     The job runs in a copy of DIR or of your git repository, and starts where you stand in it. Afterwards you have its new, \

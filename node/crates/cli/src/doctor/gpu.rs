@@ -9,7 +9,7 @@ use rustix::fs::{Access, access};
 
 use super::{CheckResult, Context};
 use exec::inventory::gpu::{
-    AdapterKind, NO_DEVICES, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device, lacks_devices,
+    AdapterKind, CardDevices, NO_DEVICES, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device, lacks_devices,
     lacks_uvm,
 };
 use proto::model::gpus::GpuVendor;
@@ -73,6 +73,27 @@ pub(super) fn permissions(_: &Context) -> CheckResult {
         "sudo usermod -aG render,video USER, for the user of the node (fnode under the system service) and those of \
          its jobs; then log in again and restart the node. In a container, pass the devices to it",
     )
+}
+
+/// Whether a job that sets `CUDA_VISIBLE_DEVICES` itself can reach the card of another job.
+pub(super) fn isolation(context: &Context) -> CheckResult {
+    let root = Path::new("/");
+    if !has_gpu_device(root) {
+        return CheckResult::skipped("this machine has no GPU");
+    }
+    let cards = NvmlClient::default().ask(NVML_LIMIT).unwrap_or_default();
+    let closed = match CardDevices::of(&cards) {
+        _ if !has_nvidia_device(root) => Err("only the cards of NVIDIA can be closed"),
+        _ if cards.iter().any(|card| card.uuid.starts_with("MIG-")) => Err("the instances of a card share one device"),
+        devices => devices.and_then(|devices| devices.probe(&context.probe)),
+    };
+    match closed {
+        Ok(()) => CheckResult::ok("a job can open only its own GPUs"),
+        Err(cause) => CheckResult::warn(
+            format!("only variables keep a job from the GPUs of others, because {cause}"),
+            "let no script set CUDA_VISIBLE_DEVICES or its relatives, or submit with --image",
+        ),
+    }
 }
 
 pub(super) fn nvml(_: &Context) -> CheckResult {

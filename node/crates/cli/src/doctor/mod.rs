@@ -90,7 +90,7 @@ impl CheckResult {
 
 type CheckFn = fn(&Context) -> CheckResult;
 
-const CHECKS: [(&str, CheckFn, Duration); 26] = [
+const CHECKS: [(&str, CheckFn, Duration); 27] = [
     ("data directory", storage::directory, CHECK_LIMIT),
     ("disk space", storage::space, CHECK_LIMIT),
     ("disk sync", storage::sync, CHECK_LIMIT),
@@ -110,6 +110,7 @@ const CHECKS: [(&str, CheckFn, Duration); 26] = [
     ("gpu devices", gpu::devices, CHECK_LIMIT),
     ("gpu permissions", gpu::permissions, CHECK_LIMIT),
     ("nvml", gpu::nvml, Duration::from_secs(19)),
+    ("gpu isolation", gpu::isolation, Duration::from_secs(19)),
     ("vulkan", gpu::vulkan, CHECK_LIMIT),
     ("addresses", network::addresses, CHECK_LIMIT),
     ("port", network::port, CHECK_LIMIT),

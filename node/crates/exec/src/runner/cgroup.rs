@@ -249,7 +249,8 @@ impl Cgroup {
         // Without this, a job at its limit would swap and slow down the whole machine. The file does not exist on
         // systems without swap.
         let _ = fs::write(self.path.join("memory.swap.max"), "0");
-        // Under pressure, the kernel reclaims the pages of other jobs first. The job also runs without this.
+        // At a limit of the whole node, the kernel then reclaims the pages of other jobs first. When the machine is short
+        // of memory, only the protection of the cgroups above counts. The job also runs without this.
         let _ = fs::write(self.path.join("memory.low"), memory_bytes.to_string());
         Ok(())
     }

@@ -19,6 +19,7 @@ use std::process::{Command, Stdio};
 use libc::{c_int, c_ulong};
 use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags, fstatvfs, openat};
 
+use super::closed_devices::close_devices;
 use super::home_overlay::HomeMounts;
 use super::launch::LaunchStep;
 use super::log::note;
@@ -124,6 +125,10 @@ impl Confinement {
         self.jobs.is_some()
     }
 
+    pub(super) fn has_view(&self, is_other_user: bool) -> bool {
+        if is_other_user { self.view_of_others.is_some() } else { self.view.is_some() }
+    }
+
     /// For each view, a line with the paths of its namespaces.
     pub(super) fn views(&self) -> String {
         let path = |it: &OwnedFd| format!("/proc/{}/fd/{}", std::process::id(), it.as_raw_fd());
@@ -191,6 +196,7 @@ impl Confinement {
         keeps_tag: bool,
         mount: Option<[&CStr; 2]>,
         home: Option<&HomeMounts>,
+        closed: &[CString],
     ) -> Result<(), (LaunchStep, c_int)> {
         // SAFETY: these are system calls with descriptors that `self` keeps open. They do not write to memory.
         #[expect(unsafe_code, reason = "runs between clone and exec, where only system calls are allowed")]
@@ -201,6 +207,7 @@ impl Confinement {
                     check(LaunchStep::View, libc::setns(user.as_raw_fd(), libc::CLONE_NEWUSER).into())?;
                 }
                 check(LaunchStep::View, libc::setns(view.mounts.as_raw_fd(), libc::CLONE_NEWNS).into())?;
+                close_devices(closed).map_err(|errno| (LaunchStep::View, errno))?;
                 if let Some([source, target]) = mount {
                     check(LaunchStep::View, libc::unshare(libc::CLONE_NEWNS).into())?;
                     let (flags, none) = (libc::MS_BIND | libc::MS_REC, std::ptr::null());

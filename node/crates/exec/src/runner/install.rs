@@ -104,6 +104,7 @@ fn install(order: &InstallOrder, command: &[OsString]) -> io::Result<ExitStatus>
             directory: &CString::new(order.directory.as_os_str().as_bytes())?,
             mount: None,
             home: None,
+            closed: &[],
             stdout: io::stdout().as_fd(),
             stderr: io::stderr().as_fd(),
             tag: super::tags::of_installation(),

@@ -32,6 +32,8 @@ pub(super) struct Launch<'a> {
     pub(super) mount: Option<[&'a CStr; 2]>,
     /// It needs `mount`.
     pub(super) home: Option<&'a HomeMounts>,
+    /// The device files that it must not open.
+    pub(super) closed: &'a [CString],
     pub(super) stdout: BorrowedFd<'a>,
     pub(super) stderr: BorrowedFd<'a>,
     /// The tag of the attempt, stored as the limit of file locks. Linux has ignored this limit since version 2.4, so it
@@ -83,6 +85,7 @@ struct RawLaunch<'a> {
     directory: *const c_char,
     mount: Option<[&'a CStr; 2]>,
     home: Option<&'a HomeMounts>,
+    closed: &'a [CString],
     stdout: RawFd,
     stderr: RawFd,
     tag: Option<u64>,
@@ -122,6 +125,7 @@ pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched,
         directory: launch.directory.as_ptr(),
         mount: launch.mount,
         home: launch.home,
+        closed: launch.closed,
         stdout: launch.stdout.as_raw_fd(),
         stderr: launch.stderr.as_raw_fd(),
         tag: launch.tag,
@@ -212,6 +216,7 @@ fn become_program(plan: &mut RawLaunch<'_>) -> (LaunchStep, c_int) {
                 plan.tag.is_some(),
                 plan.mount,
                 plan.home,
+                plan.closed,
             )?;
             if let Some(account) = plan.account {
                 let (groups, user, group) = (&account.groups, account.uid, account.gid);

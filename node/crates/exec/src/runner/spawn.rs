@@ -13,6 +13,7 @@ use proto::reuse::trace::{TRACE_COMMAND, TRACE_VARIABLE};
 use rustix::fs::{Access, FallocateFlags, access, fallocate};
 use rustix::io::Errno;
 
+use super::closed_devices::ClosedDevices;
 use super::confine::Confinement;
 use super::home_overlay::HomeMounts;
 use super::launch::{Launch, LaunchStep, Stack, launch};
@@ -85,6 +86,8 @@ impl Spawner {
         place: ProcessMarks<'_>,
     ) -> Result<Spawned, StartFailure> {
         check(order)?;
+        let applied = ClosedDevices::applied(order).filter(|_| self.confinement.has_view(rights.account.is_some()));
+        let (order, closed) = applied.as_ref().map_or((order, &[][..]), |(order, closed)| (order, closed));
         let mounted = self.confinement.mounted_for(order);
         let mounted = mounted.as_deref();
         // A job with the user of the runner can execute the first program that the runner can execute.
@@ -121,6 +124,7 @@ impl Spawner {
                 directory: &texts.directory,
                 mount: texts.mount.as_ref().map(|paths| paths.each_ref().map(CString::as_c_str)),
                 home: home.as_ref(),
+                closed,
                 stdout: place.server_socket.or(place.session_socket).unwrap_or(stdout),
                 stderr,
                 tag: place.tag,

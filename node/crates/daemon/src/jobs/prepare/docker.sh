@@ -1,35 +1,9 @@
-# The `docker` of a job. Docker's daemon does not see the fixed path, and would mount a new, empty directory for it.
-# So the sources of mounts get their real paths. Names begin with _, because `-e NAME` passes the job's variables on.
+# The rest of the `docker` of a job. Docker's daemon does not see the fixed path, and would mount a new, empty directory for it.
+# So the sources of mounts get their real paths.
 _real=$FNODE_ATTEMPT_DIR
 # No other job gets this directory then.
 [ -z "$_real" ] || true 2>/dev/null >"$_real/$_mark"
-# `--gpus all` means those of the job. The words after the image belong to the container's command.
-_next=verb
-for _word; do
-    shift
-    case ${_real:+job},$_next,$_word in
-    job,verb,run | job,verb,create) _next=option ;;
-    job,verb,exec | job,verb,compose) _next=rest ;;
-    job,gpus,all | job,option,--gpus=all)
-        if [ -z "$CUDA_VISIBLE_DEVICES" ]; then
-            echo "fnode: this job has no GPU for --gpus all; submit it with --gpus" >&2
-            exit 125
-        fi
-        _word=${_word%all}\"device=$CUDA_VISIBLE_DEVICES\" _next=option
-        ;;
-    job,gpus,* | job,value,*) _next=option ;;
-    job,option,--gpus) _next=gpus ;;
-    job,option,--rm | job,option,--init | job,option,--privileged | job,option,--read-only | job,option,--detach | \
-        job,option,--interactive | job,option,--tty | job,option,--quiet | job,option,--publish-all | \
-        job,option,--no-healthcheck | job,option,--oom-kill-disable | job,option,--sig-proxy | job,option,--*=*) ;;
-    job,option,--*) _next=value ;;
-    # After the letters of switches, a last letter takes the next word.
-    job,option,-*) case ${_word#"${_word%%[!ditqP-]*}"} in ?) _next=value ;; esac ;;
-    job,option,*) _next=rest ;;
-    esac
-    set -- "$@" "$_word"
-done
-[ "$_fixed" -ef "$_real" ] || exec "$_docker" "$@"
+[ "$_fixed" -ef "$_real" ] || exec "$_engine" "$@"
 
 # Takes the absolute source of a mount.
 check() {
@@ -72,4 +46,4 @@ for _word; do
 done
 # Relative sources, also those of Compose, begin at the working directory.
 [ . -ef "$_real${PWD#"$_fixed"}" ] && cd "$_real${PWD#"$_fixed"}"
-exec "$_docker" "$@"
+exec "$_engine" "$@"

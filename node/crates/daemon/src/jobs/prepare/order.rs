@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use exec::inventory::command::is_open_to_all;
 use exec::protocol::{JobOrder, Output, Rights, StartOrder};
+use exec::runner::ClosedDevices;
 use proto::GroupSpec;
 use proto::model::job::{ExternalProcess, StartFailure};
 
@@ -84,7 +85,18 @@ fn on_host(jobs: &Jobs, run: &LocalAttempt, extra: BTreeMap<String, String>) -> 
     place::apply(jobs, run, &mut start);
     sharing::apply(jobs, run, &mut start);
     super::private::list_origins(run, &mut start.env);
+    close_other_cards(jobs, run, &mut start.env);
     JobOrder { start, rights }
+}
+
+/// The engine of a container gives it only its own cards anyway.
+fn close_other_cards(jobs: &Jobs, run: &LocalAttempt, env: &mut BTreeMap<String, String>) {
+    // The runner mounts with the rights of the node, so no job may order that itself.
+    env.remove(ClosedDevices::VARIABLE);
+    let closed = jobs.machine.card_devices().closed_for(&run.reservation.cards(), env);
+    if let Some(closed) = closed.filter(|_| !proto::image::has_image(&run.spec)) {
+        env.insert(ClosedDevices::VARIABLE.to_owned(), proto::version::to_text(&closed));
+    }
 }
 
 /// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.

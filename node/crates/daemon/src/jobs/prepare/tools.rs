@@ -1,4 +1,4 @@
-//! Adapts programs that a job calls to its directories: Docker, Apptainer, fakeroot and the compiler of torch.
+//! Adapts programs that a job calls to its directories and GPUs: Docker, Podman, Apptainer, fakeroot and the compiler of torch.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -61,15 +61,21 @@ pub(super) fn add_variables(jobs: &Jobs, spec: &GroupSpec, user: Option<&User>, 
     }
 }
 
-/// Puts `docker.sh` before the machine's `docker` in the `PATH` of the variables that all jobs get.
-pub(crate) fn with_docker(home: &Home, mut env: BTreeMap<String, String>) -> BTreeMap<String, String> {
+/// Puts our scripts before the machine's `docker` and `podman` in the `PATH` of the variables that all jobs get.
+pub(crate) fn with_engines(home: &Home, mut env: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let own = home.run().join("bin").display().to_string();
     let mut dirs: Vec<&str> = env["PATH"].split(':').filter(|dir| *dir != own).collect();
-    if let Some(at) = dirs.iter().position(|dir| dir.starts_with('/') && Path::new(dir).join("docker").is_file()) {
-        match write_docker(Path::new(&own), dirs[at]) {
-            Ok(()) => dirs.insert(at, &own),
-            Err(error) => tracing::warn!(%error, "cannot write to {own}, so docker run -v needs $FNODE_ATTEMPT_DIR"),
+    let mut places = Vec::new();
+    for (name, rest) in [("docker", include_str!("docker.sh")), ("podman", "exec \"$_engine\" \"$@\"\n")] {
+        if let Some(at) = dirs.iter().position(|dir| dir.starts_with('/') && Path::new(dir).join(name).is_file()) {
+            match write_engine(Path::new(&own), dirs[at], name, rest) {
+                Ok(()) => places.push(at),
+                Err(error) => tracing::warn!(%error, "cannot write to {own}, so {name} lacks a job's paths and GPUs"),
+            }
         }
+    }
+    if let Some(at) = places.into_iter().min() {
+        dirs.insert(at, &own);
     }
     let path = dirs.join(":");
     env.insert("PATH".to_owned(), path);
@@ -77,17 +83,11 @@ pub(crate) fn with_docker(home: &Home, mut env: BTreeMap<String, String>) -> BTr
 }
 
 /// Jobs may be running the earlier script, so it is replaced at once.
-fn write_docker(own: &Path, real: &str) -> io::Result<()> {
-    let new = own.join(".docker");
-    let docker = proto::text::shell::quote(&format!("{real}/docker"));
+fn write_engine(own: &Path, real: &str, name: &str, rest: &str) -> io::Result<()> {
+    let (new, engine) = (own.join(format!(".{name}")), proto::text::shell::quote(&format!("{real}/{name}")));
+    let settings = format!("_engine={engine} _fixed={ROOT} _mounts={MOUNTS_DIR} _mark={DOCKER_MARK}");
     fs::create_dir_all(own)?;
-    fs::write(
-        &new,
-        format!(
-            "#!/bin/sh\n_docker={docker} _fixed={ROOT} _mounts={MOUNTS_DIR} _mark={DOCKER_MARK}\n{}",
-            include_str!("docker.sh")
-        ),
-    )?;
+    fs::write(&new, format!("#!/bin/sh\n{settings}\n{}{rest}", include_str!("engine_gpus.sh")))?;
     [own, &new].iter().try_for_each(|path| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))?;
-    fs::rename(new, own.join("docker"))
+    fs::rename(new, own.join(name))
 }

@@ -1,8 +1,10 @@
 //! The daemon's side of the GPU probe. It starts the child process with a timeout, and validates its output. Vulkan
 //! drivers can crash, hang and write to the standard output. All of this results in a descriptive error.
 
-use std::ffi::OsString;
-use std::os::unix::process::ExitStatusExt;
+use std::collections::BTreeSet;
+use std::ffi::{CString, OsString};
+use std::io;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Score;
 use crate::inventory::command;
+use crate::runner::{close_devices, enter_own_mounts};
 
 /// Maximum number of adapters in a report. No real machine has more.
 const ADAPTERS_MAX: usize = 64;
@@ -161,6 +164,18 @@ impl ProbeProgram {
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).arg("--cuda").env("CUDA_VISIBLE_DEVICES", id);
         command::run(&mut command, limit).ok()?.stdout.lines().next_back()?.parse().ok()
+    }
+
+    /// How many cards NVML and CUDA count while these devices are closed. It fails if they cannot be closed.
+    pub(super) fn count_cards(&self, closed: &BTreeSet<String>, limit: Duration) -> io::Result<String> {
+        let closed = closed.iter().map(|path| CString::new(path.as_str())).collect::<Result<Vec<_>, _>>()?;
+        let close = move || enter_own_mounts().and_then(|()| close_devices(&closed).map_err(io::Error::from_raw_os_error));
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).arg("--count").env_remove("CUDA_VISIBLE_DEVICES");
+        // SAFETY: the child opens files and allocates memory, which glibc allows after a fork.
+        #[expect(unsafe_code, reason = "the devices must not be closed for this process")]
+        let command = unsafe { command.pre_exec(close) };
+        Ok(command::run(command, limit)?.stdout.lines().next_back().unwrap_or_default().to_owned())
     }
 
     fn ask(&self, arguments: &[&str], limit: Duration) -> Result<ProbeReport, ProbeError> {

@@ -2,6 +2,9 @@
 //! A card is tried after one of its jobs has failed or has not used it, and then until it works.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{CStr, c_void};
+use std::mem::transmute;
+use std::ptr::NonNull;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -45,13 +48,29 @@ impl CudaFaults {
     }
 }
 
-/// The result of `cuInit`, or `None` without the library. Only the process of the probe calls it.
-pub(super) fn initialize() -> Option<i32> {
-    // SAFETY: the names end with zero, the library stays loaded, and `cuInit` has this signature in all its versions.
+/// A function of the driver's library, which stays loaded. Only the process of the probe calls it.
+fn symbol(name: &CStr) -> Option<NonNull<c_void>> {
+    // SAFETY: both names end with zero.
     #[expect(unsafe_code, reason = "the driver's library is loaded at run time")]
     unsafe {
-        let library = std::ptr::NonNull::new(libc::dlopen(c"libcuda.so.1".as_ptr(), libc::RTLD_NOW))?;
-        let symbol = libc::dlsym(library.as_ptr(), c"cuInit".as_ptr());
-        Some(std::mem::transmute::<*mut libc::c_void, Option<extern "C" fn(u32) -> i32>>(symbol)?(0))
+        let library = NonNull::new(libc::dlopen(c"libcuda.so.1".as_ptr(), libc::RTLD_NOW))?;
+        NonNull::new(libc::dlsym(library.as_ptr(), name.as_ptr()))
     }
+}
+
+/// The result of `cuInit`, or `None` without the library.
+pub(super) fn initialize() -> Option<i32> {
+    // SAFETY: `cuInit` has this signature in all its versions.
+    #[expect(unsafe_code, reason = "the driver's library is loaded at run time")]
+    let start = unsafe { transmute::<NonNull<c_void>, extern "C" fn(u32) -> i32>(symbol(c"cuInit")?) };
+    Some(start(0))
+}
+
+/// The number of cards that CUDA finds.
+pub(super) fn count() -> Option<i32> {
+    // SAFETY: `cuDeviceGetCount` has this signature in all its versions.
+    #[expect(unsafe_code, reason = "the driver's library is loaded at run time")]
+    let ask = unsafe { transmute::<NonNull<c_void>, extern "C" fn(&mut i32) -> i32>(symbol(c"cuDeviceGetCount")?) };
+    let mut count = 0;
+    (initialize()? == 0 && ask(&mut count) == 0).then_some(count)
 }

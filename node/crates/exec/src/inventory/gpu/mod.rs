@@ -5,6 +5,7 @@
 #[cfg(feature = "wgpu")]
 mod benchmark;
 mod child;
+mod closing;
 mod cuda;
 mod join;
 mod nvml;
@@ -19,6 +20,7 @@ mod vulkan;
 use std::time::Duration;
 
 pub use self::child::{Adapter, AdapterKind, ProbeError, ProbeProgram, ProbeReport};
+pub use self::closing::CardDevices;
 pub use self::join::{FoundGpu, GpuSources, join};
 pub(crate) use self::nvml::NvmlSession;
 pub use self::nvml::{NvmlClient, NvmlError, NvmlGpu, set_drained};

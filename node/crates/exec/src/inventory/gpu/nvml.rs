@@ -58,6 +58,8 @@ pub struct NvmlGpu {
     /// PCI address, for example `0000:17:00.0`. All instances of a card have the same one. Empty on a Jetson.
     pub pci: String,
     pub device: u32,
+    /// The number of its file `/dev/nvidiaN`.
+    pub minor: Option<u32>,
     pub driver: String,
     /// The CUDA version, for example `12.4`.
     pub cuda: String,
@@ -200,6 +202,11 @@ impl NvmlWorker {
     }
 }
 
+/// The number of cards that the library counts in this process.
+pub(super) fn count() -> Option<u32> {
+    Nvml::init().ok()?.device_count().ok()
+}
+
 /// The file of the library in this process. Its name has the version of the driver, so an upgrade removes it.
 fn loaded_library() -> Option<PathBuf> {
     let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
@@ -230,6 +237,7 @@ fn devices(nvml: &Nvml, links: &mut BTreeMap<u32, Vec<String>>) -> Result<Vec<Nv
             name: card.name().unwrap_or_else(|_| "NVIDIA GPU".to_owned()),
             pci: pci.as_ref().and_then(|pci| pci_address(&pci.bus_id)).unwrap_or_default(),
             device: pci.map_or(0, |pci| pci.pci_device_id >> 16),
+            minor: card.minor_number().ok(),
             driver: driver.clone(),
             cuda: cuda.clone(),
             capability: capability(&card),

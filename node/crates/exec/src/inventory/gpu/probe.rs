@@ -34,6 +34,9 @@ pub struct ProbeArgs {
     /// Only start CUDA, and print its result code.
     #[arg(long)]
     pub cuda: bool,
+    /// Only print how many cards NVML and CUDA count.
+    #[arg(long)]
+    pub count: bool,
 }
 
 /// Runs the probe in this process and prints its report. The exit code is 0 even if there is no adapter or no Vulkan
@@ -47,6 +50,10 @@ pub fn probe_main(args: &ProbeArgs) -> ExitCode {
         // `exit` is not used, because it would run the cleanup code of a driver that hangs.
         let _ = kill_process(getpid(), Signal::KILL);
     });
+    if args.count {
+        let (of_nvml, of_cuda) = (super::nvml::count().unwrap_or(0), super::cuda::count().unwrap_or(0));
+        return writeln!(io::stdout(), "\n{of_nvml} {of_cuda}").map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     if args.cuda {
         let printed = super::cuda::initialize().and_then(|code| writeln!(io::stdout(), "\n{code}").ok());
         return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);

@@ -21,6 +21,7 @@ pub struct GpuReport {
     pub(super) has_unified_memory: bool,
     /// Whether a card is new, so that a survey with a benchmark should follow.
     pub needs_benchmark: bool,
+    pub devices: super::CardDevices,
 }
 
 impl FoundGpu {

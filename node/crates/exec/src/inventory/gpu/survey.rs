@@ -59,6 +59,7 @@ struct SurveyHistory {
     /// The cards that have worked, by their address, as they were seen first.
     worked: BTreeMap<String, FoundGpu>,
     modprobe_at: Option<Instant>,
+    closing: super::closing::ClosingProbe,
 }
 
 /// Whether CUDA would have to load its module for unified memory. It does that with a setuid program, which has no
@@ -124,7 +125,8 @@ impl GpuSurvey {
         let is_offered = |card: &Card| gpus.iter().any(|found| found.gpu.pci == card.pci && found.fault.is_none());
         let has_unified_memory =
             nvml.iter().any(|gpu| gpu.shares_memory) || cards.iter().any(|card| card.shares_memory && is_offered(card));
-        GpuReport { gpus, note, is_off: false, has_unified_memory, needs_benchmark: history.needs_benchmark }
+        let devices = history.closing.devices(&self.program, &nvml);
+        GpuReport { gpus, note, is_off: false, has_unified_memory, needs_benchmark: history.needs_benchmark, devices }
     }
 
     /// What the node cannot do with the cards that it offers.
