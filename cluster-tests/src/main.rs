@@ -46,6 +46,9 @@ struct Args {
     /// Saturate processors, disks and links in place of all faults
     #[arg(long, conflicts_with = "large")]
     overload: bool,
+    /// Let one disk hang in place of all faults
+    #[arg(long, conflicts_with = "large")]
+    hanging_disk: bool,
     /// Set clocks wrong and correct them, restart daemons, and let users change named things
     #[arg(long, conflicts_with = "large")]
     clocks: bool,
@@ -79,7 +82,7 @@ struct Args {
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I33`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I34`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -155,6 +158,7 @@ fn main() -> ExitCode {
             None if args.contention => Plan::contention(seed),
             None if args.rounds => Plan::rounds(seed),
             None if args.temporary => Plan::temporary(seed),
+            None if args.hanging_disk => Plan::hanging_disk(seed),
             None if args.overload => Plan::overload(seed),
             None if args.clocks => Plan::clocks(seed),
             None if args.long_work => Plan::long_work(seed),
@@ -309,6 +313,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.rounds, " --rounds"),
         (args.temporary, " --temporary"),
         (args.overload, " --overload"),
+        (args.hanging_disk, " --hanging-disk"),
         (args.long_work, " --long-work"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);

@@ -38,6 +38,13 @@ pub(crate) enum Fault {
     },
     HostLost,
     DiskFills,
+    DiskHangs,
+    StandsStill {
+        host: usize,
+    },
+    DiskAnswers {
+        host: usize,
+    },
     DiskHasRoom {
         host: usize,
     },
@@ -94,6 +101,10 @@ impl World {
             let at = self.rng.random_range(self.plan.phase_one_us / 4..self.plan.phase_one_us);
             self.schedule(at, SimEvent::Fault(Fault::HostDies));
         }
+        if self.plan.hanging_disk {
+            let at = self.rng.random_range(4_000_000..9_000_000);
+            self.schedule(at, SimEvent::Fault(Fault::DiskHangs));
+        }
         if self.plan.upgrades {
             self.plan_upgrades();
         }
@@ -122,6 +133,9 @@ impl World {
             Fault::Wipe { host } => return self.wipe(host),
             Fault::OwnersResume => return self.resume_all_nodes(),
             Fault::DiskHasRoom { host } => return self.set_disk_full(host, false),
+            Fault::DiskHangs => self.hang_any_disk(),
+            Fault::StandsStill { host } => self.stand_still(host),
+            Fault::DiskAnswers { host } => return self.end_standstill(host),
             Fault::ClockJumps { host, by_ms } => self.jump_clock(host, by_ms),
             Fault::RemoveGone { host } if self.is_majority_missing() => return self.remove_gone(host),
             // Faults that were planned for phase one but are late are skipped.

@@ -14,6 +14,7 @@ pub mod coverage;
 mod disk;
 mod faults;
 mod forgery;
+mod hanging_disk;
 mod host;
 pub mod invariants;
 mod keeper;

@@ -15,6 +15,8 @@ pub(crate) struct Saturation {
     pub(crate) link_until_us: u64,
     /// The inputs that wait while the daemon gets no processor.
     pub(crate) inputs: Option<Vec<Input>>,
+    /// Whether messages and ticks are dropped meanwhile.
+    pub(crate) loses_messages: bool,
 }
 
 impl Plan {

@@ -96,6 +96,8 @@ pub struct Plan {
     pub week: bool,
     /// Whether processors, disks and links are saturated now and then.
     pub overload: bool,
+    /// Whether one disk hangs for more than a minute.
+    pub hanging_disk: bool,
     /// Number of permanent hosts, if the others are temporary.
     pub permanent: Option<usize>,
     /// Whether users change named things, such as tokens and aliases.
@@ -181,6 +183,7 @@ impl Plan {
             rounds: false,
             week: false,
             overload: false,
+            hanging_disk: false,
             permanent: None,
             changes: false,
             long_work: false,

@@ -331,8 +331,10 @@ impl World {
 
     /// Executes one step of a core and its effects, and then checks the invariants.
     pub(crate) fn step(&mut self, host: usize, input: Input) -> Result<(), Violation> {
-        if let Some(waiting) = &mut self.hosts[host].saturation.inputs {
-            waiting.push(input);
+        let saturation = &mut self.hosts[host].saturation;
+        if let Some(waiting) = &mut saturation.inputs {
+            let is_stale = matches!(input, Input::Tick | Input::Received { .. } | Input::Entries { .. });
+            waiting.extend((!saturation.loses_messages || !is_stale).then_some(input));
             return Ok(());
         }
         let now = self.hosts[host].now(self.now_us);

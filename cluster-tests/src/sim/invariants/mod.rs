@@ -1,6 +1,6 @@
 //! The invariants of the simulation, with one file each. Most are checked after every step, and some at the end.
 //! I19 is in [`super::years`], which has its own world. I20 belongs to `overload.rs`, I21 to I23 to `long_work.rs`,
-//! and I26 to I28 and I30 to I33 to `week/`.
+//! I26 to I28 and I30 to I33 to `week/`, and I34 to `hanging_disk.rs`.
 
 mod checkpoints;
 pub(crate) mod endings;
@@ -37,7 +37,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I33`, `once`, `checkpoints`, `endings`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I34`, `once`, `checkpoints`, `endings`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,
