@@ -176,7 +176,8 @@ class _ConnectedRun:
         self._watch_config(run.config)
         _watch_exit(type(run))
         guarded(self._describe)
-        imitated = ["log_artifact", "log_model", "log_code", "status"] * self._is_disabled
+        stored = ["log_artifact", "upsert_artifact", "finish_artifact", "log_model", "link_model"]
+        imitated = [*stored, "use_artifact", "use_model", "log_code", "status"] * self._is_disabled
         for name in ("log", "define_metric", "save", "alert", "finish", *imitated):
             if hasattr(run, name):
                 setattr(run, name, _wrapped(getattr(run, name), getattr(self, "_" + name)))
@@ -324,6 +325,19 @@ class _ConnectedRun:
 
     def _log_model(self, original: Any, path: Any, name: Any = None, *args: Any, **kwargs: Any) -> None:
         guarded(_store_artifact, path, name)
+
+    _upsert_artifact = _finish_artifact = _log_artifact
+
+    def _link_model(self, original: Any, path: Any, registered_model_name: Any, name: Any = None, *args: Any, **kwargs: Any) -> None:
+        guarded(_store_artifact, path, name or registered_model_name)
+
+    def _use_artifact(self, original: Any, artifact_or_name: Any = None, *args: Any, **kwargs: Any) -> Any:
+        """W&B uploads an artifact that it is given. Only its server knows one by a name."""
+        if hasattr(artifact_or_name, "manifest"):
+            return self._log_artifact(original, artifact_or_name)
+        raise TypeError("without an account of W&B, no artifact can be fetched; submit the job with --input or --model")
+
+    _use_model = _use_artifact
 
     def _log_code(self, original: Any, root: Any = ".", name: Any = None, *args: Any, **kwargs: Any) -> Any:
         """The job has its code already."""

@@ -15,6 +15,12 @@ NO_TOKENS = (
 )
 WITHOUT_TOOLS = "leave out tools (in Open WebUI, set Function Calling to Legacy in the model's Advanced Params)"
 _EFFORTS = ["low", "medium", "high"]
+# Obfuscation only pads the events of a stream.
+_STREAM_OPTIONS = [
+    {**usage, **padding}
+    for usage in ({"include_usage": True}, {"include_usage": False}, {})
+    for padding in ({}, {"include_obfuscation": True}, {"include_obfuscation": False})
+]
 
 
 def _number(kind: str, least: float, most: float = 2**31 - 1) -> dict:
@@ -28,7 +34,7 @@ _RULES: dict = {
     "input": {"types": ["string", "array"], "is_required": True},
     "instructions": {"types": ["string"]},
     "stream": _FLAG,
-    "stream_options": {"values": [{"include_usage": True}, {"include_usage": False}]},
+    "stream_options": {"values": _STREAM_OPTIONS},
     "max_tokens": _COUNT,
     "max_completion_tokens": dict(_COUNT, rename="max_tokens"),
     "max_output_tokens": _COUNT,
@@ -134,6 +140,16 @@ def _of_other_engines(engine: str, path: str) -> dict:
     }
 
 
+def _without_reasoning(template: str) -> dict:
+    """The rule for `reasoning_effort="none"`. A template with its own efforts may have no such value."""
+    if "reasoning_effort" in template:
+        return {}
+    if "enable_thinking" in template:
+        switch = {"rename": "chat_template_kwargs", "replace": ["none", {"enable_thinking": False}]}
+        return {"reasoning_effort": {"values": ["none"], **switch}}
+    return {} if "think" in template else {"reasoning_effort": {"neutral": ["none"]}}
+
+
 def rules(engine: str, path: str, template: str, has_images: bool, parses_tools: bool) -> dict:
     """The rule for each option of a route. `template` is the chat template, which drops what it does not mention."""
     names = {*_OF_ALL[path].split(), *_MORE.get((engine, path), "").split()}
@@ -148,6 +164,8 @@ def rules(engine: str, path: str, template: str, has_images: bool, parses_tools:
             found[name] = {"reason": f"no parser is known for the tool calls of this model; {remedy}"}
     if "reasoning_effort" not in template:
         found.pop("reasoning_effort", None)
+    if path == CHAT:
+        found.update(_without_reasoning(template))
     variables = [{name: value} for name, values in _VARIABLES.items() if name in template for value in values]
     if path == CHAT and variables:
         found["chat_template_kwargs"] = {"values": variables}

@@ -22,7 +22,8 @@ const SUFFIX: &str = ".lock";
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const ABANDONED_AFTER: Duration = Duration::from_mins(1);
 const REMOVAL_MAX: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Google allows one write to a name in each second.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Maximum size of a lock, which has one random number.
 const BYTES_MAX: u64 = 1 << 10;
 

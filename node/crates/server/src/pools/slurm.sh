@@ -75,7 +75,7 @@ script) batch "$@" ;;
 start) submit --parsable "$@" ;;
 list)
     queue=$(there squeue --me --all --noheader --format='%j %T %r')
-    printf '%s\n' "$queue" | awk '$2 ~ /^(CONFIGURING|REQUEUE.*|RESV_DEL_HOLD)$/ { $2 = "pending " $2 }
+    printf '%s\n' "$queue" | awk '$2 ~ /^(CONFIGURING|EXPEDITING|REQUEUE.*|RESV_DEL_HOLD)$/ { $2 = "pending " $2 }
         $2 !~ /^(COMPLETED|CANCELLED|FAILED|TIMEOUT|PREEMPTED|DEADLINE|OUT_OF_MEMORY|(NODE|BOOT)_FAIL)$/' ;;
 log)
     inside sh -c 'job=$(squeue --me --all --noheader --states=all --name="$0" --format="%i %T %r %N" | grep -m 1 "^[0-9]")
