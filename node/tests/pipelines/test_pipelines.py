@@ -91,6 +91,23 @@ class OneNode(Base):
         self.assertEqual([name for name, step in pipeline.steps.items() if not step["is_reused"]], ["publish"])
 
     @pytest.mark.gate
+    def test_a_pipeline_keeps_the_trial_that_its_later_step_has_used(self):
+        fit = f"""import os, foundations
+guess = foundations.load_parameters()["guess"]
+assert guess > 1 or os.path.exists({self.shared("mended")!r})
+foundations.log_metric("loss", guess)
+"""
+        self.write("lab/fit.py", fit)
+        search = {"command": "python3 fit.py", "method": "grid", "metric": {"name": "loss", "goal": "minimize"}}
+        self.write("lab/search.yaml", json.dumps({**search, "parameters": {"guess": {"values": [1, 2, 3]}}}))
+        steps = {"tune": {"sweep": "search.yaml"}, "report": {"command": "cat inputs/tune.params.json", "inputs": "tune"}}
+        self.fnode("pipeline", "run", self.write("lab/tuned.yaml", json.dumps({"steps": steps})), "--wait")
+        self.write(self.shared("mended"), "")
+        self.fnode("sweep", "resume", "tuned.tune", "--failed")
+        until(lambda: json.loads(self.fnode("--json", "sweep", "show", "tuned.tune"))["state"] == "completed")
+        self.assertEqual(json.loads(self.fnode("logs", "tuned.report")), {"guess": 2})
+        self.assertRegex(pipelines.get("tuned").steps["tune"]["reason"], "trial 1 is the best.*has more trials now")
+
     def test_conditions_on_parameters_and_metrics(self):
         log = "import foundations; foundations.log_metric('accuracy', 0.8)"
         steps = {
@@ -166,10 +183,8 @@ class TwoNodes(Base):
         self.assertEqual(pipeline.wait(WAIT_S).state, "completed")
         self.assertEqual(self.read(self.shared("runs")).split(), [self.jobs(pipeline)["a"]])
 
-    def test_an_interrupted_submission_is_completed_on_another_node(self):
-        self.lab.stop("one", "--jobs")
-        self.lab.restart("one", variables={"FNODE_RESPAWN": None})
-        self.lab.meet()
+    def cut_submission(self):
+        """Kills the submitting node after the first step. Returns the request."""
         steps = [
             {"name": name, "needs": needs, "job": {"command": ["true"], "nodes": ["two"]}}
             for name, needs in (("a", []), ("b", ["a"]), ("c", ["b"]))
@@ -187,10 +202,22 @@ class TwoNodes(Base):
             os.kill(peer, signal.SIGCONT)
         self.use("two")
         until(pipelines.list)
+        return request
+
+    def test_an_interrupted_submission_is_completed_by_the_next_daemon(self):
+        self.cut_submission()
+        self.assertEqual(pipelines.get("cut").state, "incomplete")
+        self.lab.restart("one")
+        until(lambda: pipelines.get("cut").state == "completed")
+        self.assertEqual(len(json.loads(self.fnode("jobs", "--json"))["jobs"]), 3, "each step was submitted once")
+
+    def test_an_interrupted_submission_is_completed_on_another_node(self):
+        request = self.cut_submission()
         pipeline = pipelines.get("cut")
         self.assertEqual((pipeline.state, pipeline.steps["c"]["state"]), ("incomplete", "missing"))
         self.assertEqual(pipeline.retry().wait(WAIT_S).state, "completed")
         _client.default().request("POST", "/pipelines", request)
         self.assertEqual(len(json.loads(self.fnode("jobs", "--json"))["jobs"]), 3, "each step was submitted once")
-        # The runner has started the daemon again.
-        until(lambda: "cut" in self.lab.call("one", "pipeline", "list").stdout)
+        self.lab.restart("one")
+        until(lambda: not any((self.lab.home("one") / "pipelines").iterdir()))
+        self.assertEqual(len(json.loads(self.fnode("jobs", "--json"))["jobs"]), 3, "the next daemon submits no more")

@@ -253,7 +253,7 @@ def mlflow(nodes):
 
 
 def page(nodes):
-    nodes.ask("a", f"{API}/views/failures", {"route": "/jobs?state=failed"}, "PUT")
+    nodes.ask("a", f"{API}/views/failures", {"route": "/jobs?state=failed"}, "POST")
     nodes.run("a", "webhook", "add", "alarm", "http://127.0.0.1:9/alarm", "--on", "failed", "--project", "unused")
 
 

@@ -35,6 +35,44 @@ pub struct QuotaInfo {
     pub stored_bytes: Option<u64>,
 }
 
+/// A change of some limits of a quota. An absent limit stays as it is, and `null` removes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct QuotaChange {
+    /// CPUs of running jobs, in thousandths.
+    #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub cpu_milli: Option<Option<u64>>,
+    /// GPUs of running jobs.
+    #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub gpus: Option<Option<u64>>,
+    /// Jobs that wait.
+    #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub queued: Option<Option<u64>>,
+    /// Size of all versions of datasets and models.
+    #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub stored_bytes: Option<Option<u64>>,
+}
+
+fn given<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Option<u64>>, D::Error> {
+    Option::deserialize(from).map(Some)
+}
+
+impl QuotaChange {
+    #[must_use]
+    pub fn applied_to(self, quota: people::Quota) -> people::Quota {
+        people::Quota {
+            cpu_milli: self.cpu_milli.unwrap_or(quota.cpu_milli),
+            gpus: self.gpus.unwrap_or(quota.gpus),
+            queued: self.queued.unwrap_or(quota.queued),
+            stored_bytes: self.stored_bytes.unwrap_or(quota.stored_bytes),
+        }
+    }
+}
+
 impl From<people::Quota> for QuotaInfo {
     fn from(people::Quota { cpu_milli, gpus, queued, stored_bytes }: people::Quota) -> Self {
         Self { cpu_milli, gpus, queued, stored_bytes }
@@ -94,6 +132,9 @@ pub struct UserChange {
     pub weight: Option<u32>,
     /// Replaces all four limits.
     pub quota: Option<QuotaInfo>,
+    /// Changes some of the limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limits: Option<QuotaChange>,
 }
 
 /// `POST /users`.

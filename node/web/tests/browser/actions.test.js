@@ -199,3 +199,54 @@ scenario('an export has the shown columns in full, and a filter clears the selec
   await see('1 of 1 job');
   await texts('.selection-bar', []);
 });
+
+scenario(
+  'a removed pipeline leaves its jobs, and a removed workspace nothing',
+  async () => {
+    const steps = [{ name: 'only', job: { command: ['true'], cpu_milli: 10 } }];
+    const { id } = await node.call('POST', '/pipelines', { name: 'short', project: 'demo', definition: { steps } });
+    await becomes(async () => (await read(`/pipelines/${id}`)).state, 'completed');
+    const { job } = (await read(`/pipelines/${id}`)).steps[0];
+    await open(`/pipelines/${id}`);
+    await menu('Remove');
+    await effects('1 step keeps its job.');
+    await confirm();
+    await isGone(`/pipelines/${id}`);
+    assert.equal((await node.job(job.id)).state, 'completed');
+
+    await node.call('POST', '/workspaces', { name: 'desk', user: 'ada', tools: { idle: 'sleep 600' } });
+    await open('/workspaces/desk');
+    await menu('Remove');
+    await see('Its programs end.');
+    await confirm();
+    await isGone('/workspaces/desk');
+  },
+  /404/,
+);
+
+scenario('a quota keeps the limits that have changed while its dialog was open', async () => {
+  await node.call('POST', '/users', { name: 'lee', settings: { quota: { gpus: 1, queued: 5 } } });
+  await open('/people');
+  await menu('Set the quota', 'Manage lee');
+  await node.call('PATCH', '/users/lee', { limits: { gpus: 4 } });
+  await role('spinbutton', 'CPUs').fill('2');
+  await role('spinbutton', 'Waiting jobs').fill('');
+  await confirm();
+  assert.deepEqual((await read('/users/lee')).quota, { cpu_milli: 2000, gpus: 4, queued: null, stored_bytes: null });
+});
+
+scenario('a schedule whose token has ended runs again after it is taken over', async () => {
+  const { id, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'ada', scope: 'submit' });
+  const settings = { pattern: '0 0 1 1 *', job: { project: 'demo', command: ['true'] } };
+  await node.call.call({ url: node.url, token }, 'POST', '/schedules', { name: 'nightly', settings });
+  await node.call('DELETE', `/tokens/${id}`);
+  const state = async () => {
+    const { has_lost_token: isLost, next } = await read('/schedules/nightly');
+    return [isLost, next.length > 0];
+  };
+  await becomes(state, [true, false]);
+  await open('/schedules/nightly');
+  await press('Take it over');
+  await confirm();
+  await becomes(state, [false, true]);
+});

@@ -47,38 +47,32 @@ pub(crate) async fn user(mut client: Client, command: UserCommand, output: Print
                 .finish(&client.get(&path(&name)).await?, |user| fields(&user_rows(user)).trim_end().to_owned());
         }
         UserCommand::Add(args) => {
-            let request = AddUserRequest { settings: change(&args, QuotaInfo::default()), name: args.name };
+            let request = AddUserRequest { settings: change(&args), name: args.name };
             client.post("/users", &request).await?
         }
-        UserCommand::Edit(args) => {
-            let before: UserInfo = client.get(&path(&args.name)).await?;
-            client.json(Method::PATCH, &path(&args.name), Some(&change(&args, before.quota))).await?
-        }
+        UserCommand::Edit(args) => client.json(Method::PATCH, &path(&args.name), Some(&change(&args))).await?,
         UserCommand::Remove { name } => client.delete(&path(&name)).await?,
         UserCommand::Recover => client.json(Method::POST, "/recovery", None::<&()>).await?,
     };
     print_done(&done, output)
 }
 
-fn change(args: &UserArgs, quota: QuotaInfo) -> UserChange {
+fn change(args: &UserArgs) -> UserChange {
     UserChange {
         description: args.description.clone(),
         is_admin: (args.admin || args.no_admin).then_some(args.admin),
         is_disabled: (args.disable || args.enable).then_some(args.disable),
         weight: args.weight,
-        quota: changed_quota(&args.quota, quota),
+        quota: None,
+        limits: changed_quota(&args.quota),
     }
 }
 
 /// `None` if no option was given.
-fn changed_quota(options: &QuotaOptions, before: QuotaInfo) -> Option<QuotaInfo> {
-    let pick = |given: Option<Limit>, before| given.map_or(before, |limit| limit.0);
-    options.cpus.or(options.gpus).or(options.queued).or(options.storage).map(|_| QuotaInfo {
-        cpu_milli: pick(options.cpus, before.cpu_milli),
-        gpus: pick(options.gpus, before.gpus),
-        queued: pick(options.queued, before.queued),
-        stored_bytes: pick(options.storage, before.stored_bytes),
-    })
+fn changed_quota(options: &QuotaOptions) -> Option<api::people::QuotaChange> {
+    let given = [options.cpus, options.gpus, options.queued, options.storage];
+    let [cpu_milli, gpus, queued, stored_bytes] = given.map(|limit| limit.map(|Limit(value)| value));
+    given.iter().any(Option::is_some).then_some(api::people::QuotaChange { cpu_milli, gpus, queued, stored_bytes })
 }
 
 /// Texts such as `3 of 8`, in the order of [`USAGE_TITLES`].
@@ -172,11 +166,11 @@ pub(crate) async fn project_quota(
     args: &ProjectQuotaArgs,
     output: Printer,
 ) -> Result<Exit, ClientError> {
-    let before: ProjectMembers = client.get(&members_path(&args.project)).await?;
-    if let Some(quota) = changed_quota(&args.quota, before.quota) {
+    if let Some(quota) = changed_quota(&args.quota) {
         let path = format!("/projects/{}/quota", segment(&args.project));
-        return print_done(&client.json(Method::PUT, &path, Some(&quota)).await?, output);
+        return print_done(&client.json(Method::PATCH, &path, Some(&quota)).await?, output);
     }
+    let before: ProjectMembers = client.get(&members_path(&args.project)).await?;
     let rows: Vec<_> = USAGE_TITLES.into_iter().zip(usage_texts(before.usage, before.quota)).collect();
     output.finish(&before, |_| fields(&rows).trim_end().to_owned())
 }

@@ -180,8 +180,27 @@ pub(crate) async fn set_quota(
     Path(project): Path<String>,
     ValidJson(quota): ValidJson<QuotaInfo>,
 ) -> ApiResult<Done> {
+    save_quota(node, rights, project, |_| quota.into()).await
+}
+
+pub(crate) async fn change_quota(
+    node: NodeHandle,
+    rights: Arc<Rights>,
+    Path(project): Path<String>,
+    ValidJson(change): ValidJson<api::people::QuotaChange>,
+) -> ApiResult<Done> {
+    save_quota(node, rights, project, |before| change.applied_to(before)).await
+}
+
+async fn save_quota(
+    node: NodeHandle,
+    rights: Arc<Rights>,
+    project: String,
+    change: impl FnOnce(Quota) -> Quota,
+) -> ApiResult<Done> {
     check_project(&project)?;
-    let (edit, quota) = (Edit::as_admin(&node, &rights).await?, Quota::from(quota));
+    let edit = Edit::as_admin(&node, &rights).await?;
+    let quota = change(edit.rights.policy.quotas.get(&project).copied().unwrap_or_default());
     if quota == Quota::default() {
         return edit.finish(vec![unset(Key::Quota(&project))], "set", format!("project {project} has no quota")).await;
     }

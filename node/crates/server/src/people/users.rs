@@ -122,7 +122,7 @@ async fn save(edit: Edit<'_>, name: &str, change: UserChange, action: &str, done
         is_admin: change.is_admin.unwrap_or(before.is_admin),
         is_disabled: change.is_disabled.unwrap_or(before.is_disabled),
         weight: change.weight.unwrap_or(before.weight),
-        quota: change.quota.map_or(before.quota, Into::into),
+        quota: change.limits.unwrap_or_default().applied_to(change.quota.map_or(before.quota, Into::into)),
     };
     check_text("the description", &user.description)?;
     if !(1..=WEIGHT_MAX).contains(&user.weight) {

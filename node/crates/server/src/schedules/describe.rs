@@ -148,6 +148,7 @@ fn times(schedule: &Schedule, timetable: &Timetable) -> Times {
 fn info(node: &NodeHandle, stored: &StoredSchedule, work: Option<&Work>) -> Result<ScheduleInfo, NodeError> {
     let StoredSchedule { name, schedule, timetable, history } = stored;
     let Times { words, next, .. } = times(schedule, timetable);
+    let has_lost_token = work.map_or(Ok(false), |work| work.has_lost_token(node))?;
     Ok(ScheduleInfo {
         name: name.clone(),
         conflict: super::claims::conflict(node, stored)?,
@@ -161,7 +162,8 @@ fn info(node: &NodeHandle, stored: &StoredSchedule, work: Option<&Work>) -> Resu
         pattern: schedule.pattern.clone(),
         timezone: schedule.timezone.clone(),
         words,
-        next,
+        // It would skip these ticks.
+        next: if has_lost_token { Vec::new() } else { next },
         overlap: schedule.overlap.into(),
         catch_up_s: schedule.catch_up_s,
         jitter_s: schedule.jitter_s,

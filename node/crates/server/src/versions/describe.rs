@@ -189,11 +189,18 @@ pub(super) async fn names(node: &NodeHandle, nodes: Vec<proto::NodeId>) -> Resul
     Ok(nodes.into_iter().map(|node| names.name(node)).collect())
 }
 
-/// The services that have pinned a manifest. Blocks.
+/// The services whose traffic goes to a revision with this version. One that is kept for a rollback does not count. Blocks.
 pub(crate) fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeError> {
     let pins = PINS.values(node)?.into_iter();
     let names: BTreeSet<String> = pins.filter(|pin| pin.manifest == manifest).map(|pin| pin.service).collect();
-    Ok(names.into_iter().collect())
+    let mut found = Vec::new();
+    for name in names {
+        let Some(serving::StoredService { service, revisions, .. }) = serving::StoredService::read(node, &name)? else { continue };
+        let served = service.traffic.keys().chain(&service.shadow).filter_map(|number| revisions.get(number));
+        let mut inputs = served.flat_map(|revision| proto::version::inputs(&revision.spec));
+        found.extend(inputs.any(|input| input.manifest == manifest).then_some(name));
+    }
+    Ok(found)
 }
 
 /// The content of the version of a dataset that `reference` names.

@@ -161,7 +161,12 @@ pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiRes
     let stored = find_own(&node, &name).await?;
     let mut events = name_events(&name, stored.workspace.id, None);
     events.extend(collection(stored.workspace.id).clear(&node)?);
-    events.extend(describe::is_wanted(&node, &stored)?.then(|| stop_event(&stored)));
+    if describe::is_wanted(&node, &stored)? {
+        crate::preview::effect("its programs end".to_owned());
+        events.push(stop_event(&stored));
+    }
+    crate::preview::effect("all its files and saves are deleted".to_owned());
+    crate::preview::end()?;
     // Nodes erase the files of a save like those of a removed version.
     let removals = stored.manifests().into_iter().map(|manifest| Version { manifest, ..Version::default() }.removal());
     events.extend(removals.map(|(name, text)| proto::Collection::plain("removed-saves").put(&name, &text)));

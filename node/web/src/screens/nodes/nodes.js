@@ -7,7 +7,7 @@ import { quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { href, useTitle } from '../../core/route.js';
 import { Button, Empty, Facts, JobLink, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
-import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation, partsOf } from '../now/capacity.js';
+import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation, partsOf, problemText } from '../now/capacity.js';
 import { Topology } from '../now/topology.js';
 import { explainJoining, labelsOf, NodeMenu } from './actions.js';
 
@@ -64,7 +64,7 @@ function List({ nodes, running }) {
 }
 
 const Problem = ({ node: { name, problem } }) => html`
-  <${Notice} kind="warning"><b>${name}:</b> ${problem.text}. ${sentence(problem.remedy)}<//>
+  <${Notice} kind="warning"><b>${name}:</b> ${problemText(problem)}. ${sentence(problem.remedy)}<//>
 `;
 
 function Node({ node, jobs }) {

@@ -1,6 +1,6 @@
 // Turns the overview of the cluster into groups and sentences. Pure functions.
 
-import { count, cpus, plural, sum } from '../../core/format.js';
+import { count, cpus, plural, sum, time } from '../../core/format.js';
 
 const PRESENCE = { suspect: 'not responding', daemon_down: 'daemon is down', down: 'down', unknown: 'not seen yet' };
 
@@ -18,6 +18,9 @@ export function nodeState(node) {
   if (acceptsJobs(node) && node.temporary) return 'ready, temporary';
   return acceptsJobs(node) ? 'ready' : node.accepting;
 }
+
+/** What is wrong with a node, and since when it is away. */
+export const problemText = ({ text, since_unix_ms: since }) => (since ? `${text} (away since ${time(since)})` : text);
 
 export function hardware(node) {
   const models = Map.groupBy(node.gpus, (gpu) => gpu.name.replace(/^NVIDIA (GeForce )?/, ''));

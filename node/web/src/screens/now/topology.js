@@ -15,6 +15,7 @@ import {
   nodeState,
   partsOf,
   reservation,
+  problemText,
 } from './capacity.js';
 
 export function Topology({ nodes, running }) {
@@ -37,7 +38,7 @@ function Node({ node, jobs }) {
         <span class="faint cut">${hardware(node)}</span>
         ${!acceptsJobs(node) && html`<span class="attention push">${nodeState(node)}</span>`}
       </header>
-      ${node.problem && html`<p>${sentence(node.problem.text)}</p>`}
+      ${node.problem && html`<p>${sentence(problemText(node.problem))}</p>`}
       ${node.problem && html`<p class="muted">${sentence(node.problem.remedy)}</p>`}
       ${isReachable(node) ? html`<${Load} node=${node} jobs=${jobs} />` : html`<p class="faint">${affected}</p>`}
     </article>

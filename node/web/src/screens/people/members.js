@@ -23,7 +23,7 @@ export default function Members({ project }) {
     ${mayManage && isClosed && html`<${Button} onClick=${() => askToOpen(project)}>Open to everybody<//>`}
     ${mayManage && html`<${Button} icon="plus" onClick=${() => askToAdd(project, isClosed)}>Add a member<//>`}
   `;
-  const save = (quota) => send('PUT', path`/projects/${project}/quota`, quota);
+  const save = (limits) => send('PATCH', path`/projects/${project}/quota`, limits);
   const edit = isAdmin() && html`<${Button} icon="edit" onClick=${() => askForQuota(project, quota, save)}>Edit<//>`;
   const limits = LIMITS.map(([key, title, format]) => [
     title,

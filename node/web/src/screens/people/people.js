@@ -97,7 +97,7 @@ function UserMenu({ user }) {
   return html`
     <${Menu} icon="more" label="Manage ${name}" kind="quiet small">
       <${Button} onClick=${() => edit(user)}>Edit<//>
-      <${Button} onClick=${() => askForQuota(name, user.quota, (quota) => change(user, { quota }))}>Set the quota<//>
+      <${Button} onClick=${() => askForQuota(name, user.quota, (limits) => change(user, { limits }))}>Set the quota<//>
       <${Button} onClick=${() => askForToken({ user: name })}>Create a token<//>
       <${Button} href=${href('/audit', { user: name })}>Show the audit<//>
       ${isOther && html`<${Button} onClick=${toggle}>${isDisabled ? 'Enable' : 'Disable'}<//>`}

@@ -25,7 +25,7 @@ export function Usage({ used, limit, format }) {
   `;
 }
 
-/** `save` gets all four limits. */
+/** `save` gets the limits that the user has changed. */
 export function askForQuota(name, quota, save) {
   const field = (label, name, value, more) =>
     html`<${Field} placeholder="no limit" type="number" min="0" ...${{ label, name, value: value ?? '', ...more }} />`;
@@ -45,13 +45,15 @@ export function askForQuota(name, quota, save) {
     text: 'Jobs wait while the CPUs or GPUs are used up. Above the other limits, new jobs and versions are refused.',
     fields,
     confirm: 'Set the quota',
-    run: ({ cpus, gpus, queued, stored }) =>
-      save({
+    run: ({ cpus, gpus, queued, stored }) => {
+      const given = {
         cpu_milli: read(cpus, (text) => text * 1000),
         gpus: read(gpus),
         queued: read(queued),
         stored_bytes: read(stored, parseSize),
-      }),
+      };
+      return save(Object.fromEntries(Object.entries(given).filter(([key, limit]) => limit !== (quota[key] ?? null))));
+    },
     done: `Set the quota of ${name}`,
   });
 }

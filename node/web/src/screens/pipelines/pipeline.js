@@ -176,9 +176,9 @@ function askToStop({ id, name, counts: { waiting = 0, queued = 0, running = 0 } 
 }
 
 function askToRemove({ id, name }) {
-  const text = 'The jobs of its steps stay. This cannot be undone.';
+  const text = 'This cannot be undone.';
   confirmRemoval(name, 'the pipeline', text, {
-    run: () => send('DELETE', path`/pipelines/${id}`),
+    change: () => ['DELETE', path`/pipelines/${id}`],
     after: () => go('#/pipelines'),
   });
 }

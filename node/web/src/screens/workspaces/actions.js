@@ -136,9 +136,9 @@ function askToStop(workspace) {
 }
 
 function askToRemove({ name }) {
-  const text = 'All its files and saves are deleted. This cannot be undone.';
+  const text = 'This cannot be undone.';
   confirmRemoval(name, 'the workspace', text, {
-    run: () => send('DELETE', path`/workspaces/${name}`),
+    change: () => ['DELETE', path`/workspaces/${name}`],
     after: () => go('#/workspaces'),
   });
 }
