@@ -9,6 +9,7 @@ import re
 import subprocess
 import textwrap
 from collections.abc import Iterator
+from typing import Dict, Tuple
 
 from testing.lab import Failed
 from references.reference_markdown import code, fenced, link, prose, table
@@ -19,8 +20,12 @@ COLUMNS = "110"
 ENTRY = re.compile(r"^ {2,6}(?=\S)", re.MULTILINE)
 GROUP_TITLE = re.compile(r"^ \S.*", re.MULTILINE)
 POSSIBLE_VALUES = re.compile(r"\.?\s+Possible values:((?:\n +\S.*)+)")
+FLAG = re.compile(r"(?<![^ ])--?\w[-\w]*")
+SHARED_MIN = 4
 # These commands only name their replacement, whatever their arguments are.
 WITHOUT_HELP = [["foundations", "serving"]]
+# The first command with an option, by its name and its description.
+FirstCommands = Dict[Tuple[str, str], str]
 
 
 @dataclasses.dataclass
@@ -100,7 +105,21 @@ def _notes(text: str) -> Iterator[str]:
             yield fenced(textwrap.dedent(joined)) if indented else prose(joined)
 
 
-def _command(program: Program, path: list[str]) -> Iterator[str]:
+def _option_rows(name: str, options: dict[str, str], first_of: FirstCommands) -> list[tuple[str, str]]:
+    """Options that an earlier command has with the same meaning share one row, if there are several."""
+    earlier: dict[str, list[str]] = {}
+    for option, about in options.items():
+        if option.startswith("-"):
+            earlier.setdefault(first_of.setdefault((option, about), name), []).append(option)
+    shared = {other: found for other, found in earlier.items() if other != name and len(found) >= SHARED_MIN}
+    rows = [(code(it), about) for it, about in options.items() if first_of.get((it, about)) not in shared]
+    for other, found in shared.items():
+        flags = [code(flag) for option in found for flag in FLAG.findall(option)]
+        rows.append((", ".join(flags), f"As for {link(code(other), other)}"))
+    return rows
+
+
+def _command(program: Program, path: list[str], first_of: FirstCommands) -> Iterator[str]:
     found, name = read_help(program, path), " ".join(path)
     yield f"{'#' * min(max(len(path), 2), 3)} {name}"
     yield prose(found.about)
@@ -110,17 +129,17 @@ def _command(program: Program, path: list[str]) -> Iterator[str]:
         yield table(["command", "meaning"], rows)
     else:
         yield fenced(found.usage)
-    yield table(["option", "meaning"], [(code(option), about) for option, about in found.options.items()])
+    yield table(["option", "meaning"], _option_rows(name, found.options, first_of))
     if len(path) == 1:
         rows = [(code(option), about) for option, about in found.global_options.items()]
         yield table(["option of every command", "meaning"], rows)
     yield from _notes(found.notes)
     for command in commands:
-        yield from _command(program, [*path, command])
+        yield from _command(program, [*path, command], first_of)
 
 
 def page(program: Program, title: str, names: list[str]) -> list[str]:
-    commands = [block for name in names for block in _command(program, [name])]
+    commands = [block for name in names for block in _command(program, [name], {})]
     return [f"# {title}", "Each command prints its part of this page with `--help`.", *commands]
 
 

@@ -18,13 +18,20 @@ impl Plan {
     #[must_use]
     pub fn hanging_disk(seed: u64) -> Self {
         let plan = Self::of(seed).without_faults();
-        Self { hanging_disk: true, hosts: plan.hosts.max(3), late: None, phase_one_us: HANG_MAX_US + 10_000_000, ..plan }
+        Self {
+            hanging_disk: true,
+            hosts: plan.hosts.max(3),
+            late: None,
+            phase_one_us: HANG_MAX_US + 10_000_000,
+            ..plan
+        }
     }
 }
 
 impl World {
     pub(crate) fn hang_any_disk(&mut self) {
-        let (host, length_us) = (self.rng.random_range(0..self.hosts.len()), self.rng.random_range(HANG_MIN_US..HANG_MAX_US));
+        let (host, length_us) =
+            (self.rng.random_range(0..self.hosts.len()), self.rng.random_range(HANG_MIN_US..HANG_MAX_US));
         self.trace(|| format!("{host}: its disk hangs"));
         self.hosts[host].saturation.disk_until_us = self.now_us + length_us;
         self.after(STANDS_STILL_AFTER_US, SimEvent::Fault(Fault::StandsStill { host }));

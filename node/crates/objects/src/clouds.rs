@@ -64,7 +64,8 @@ pub(super) fn s3(credentials: &Credentials, place: &Place, retries: Retries) -> 
     let roots = credentials.of("AWS_").find(|(name, _)| name == CA_BUNDLE).map(|(_, path)| path.into());
     let builder = builder.with_bucket_name(&place.bucket).with_retry(retries.config());
     let signing = Arc::new(std::sync::OnceLock::new());
-    let connector = super::empty_segments::S3Connector { inner: StoreConnector { roots }, credentials: signing.clone() };
+    let connector =
+        super::empty_segments::S3Connector { inner: StoreConnector { roots }, credentials: signing.clone() };
     let store = builder.with_http_connector(connector).build()?;
     signing.get_or_init(|| store.credentials().clone());
     Ok(Arc::new(store))

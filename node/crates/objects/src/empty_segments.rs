@@ -7,7 +7,9 @@ use async_trait::async_trait;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH};
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
-use object_store::client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
 
 use super::client::StoreConnector;
 

@@ -51,7 +51,12 @@ pub(crate) struct StepPlan {
     pub(crate) order: StepOrder,
 }
 
-pub(crate) fn plan(words: &[String], own: &mut VariableMap, base: &VariableMap, hosts: &[String]) -> Result<StepPlan, String> {
+pub(crate) fn plan(
+    words: &[String],
+    own: &mut VariableMap,
+    base: &VariableMap,
+    hosts: &[String],
+) -> Result<StepPlan, String> {
     let mut given = options::of_variables(Srun, |name| own.get(name).cloned())?;
     let command = options::parse(Srun, words, &mut given)?;
     if command.is_empty() || command.iter().any(|word| word == ":") {

@@ -9,8 +9,8 @@ use rustix::fs::{Access, access};
 
 use super::{CheckResult, Context};
 use exec::inventory::gpu::{
-    AdapterKind, CardDevices, NO_DEVICES, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device, lacks_devices,
-    lacks_uvm,
+    AdapterKind, CardDevices, NO_DEVICES, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device,
+    lacks_devices, lacks_uvm,
 };
 use proto::model::gpus::GpuVendor;
 

@@ -119,7 +119,8 @@ async fn read(client: &mut Client, file: Option<&ComparedFile>) -> Result<Option
         return Ok(None);
     }
     // Each byte that is not UTF-8 keeps its number, so that two such letters differ.
-    let text: String = bytes.utf8_chunks().map(|part| format!("{}{}", part.valid(), part.invalid().escape_ascii())).collect();
+    let text: String =
+        bytes.utf8_chunks().map(|part| format!("{}{}", part.valid(), part.invalid().escape_ascii())).collect();
     let text = if text.contains('\n') { text } else { text.replace('\r', "\r\n") };
     Ok(Some(if is_notebook(file) { sources_of_cells(&text).unwrap_or(text) } else { text }))
 }

@@ -33,7 +33,8 @@ impl ClosedDevices {
 /// and exec, so it may only make system calls.
 pub(crate) fn close_devices(paths: &[CString]) -> Result<(), c_int> {
     // A user namespace cannot remove any of these restrictions, so all are set.
-    let closed = libc::MS_BIND | libc::MS_REMOUNT | libc::MS_NODEV | libc::MS_NOSUID | libc::MS_NOEXEC | libc::MS_RDONLY;
+    let closed =
+        libc::MS_BIND | libc::MS_REMOUNT | libc::MS_NODEV | libc::MS_NOSUID | libc::MS_NOEXEC | libc::MS_RDONLY;
     // SAFETY: these are system calls with strings that the caller keeps. They do not write to memory.
     #[expect(unsafe_code, reason = "runs between clone and exec, where only system calls are allowed")]
     unsafe {

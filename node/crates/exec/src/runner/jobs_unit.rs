@@ -23,7 +23,8 @@ fn attach(unit: &str, subgroup: &str) -> Result<(), String> {
     let manager = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
     let call = ["AttachProcessesToUnit", "ssau", unit, subgroup, "1", &std::process::id().to_string()];
     // The units of `fnode node add` belong to the manager of a user.
-    let own = std::fs::read_to_string("/proc/self/cgroup").map_err(|error| format!("cannot read its cgroup: {error}"))?;
+    let own =
+        std::fs::read_to_string("/proc/self/cgroup").map_err(|error| format!("cannot read its cgroup: {error}"))?;
     let bus = if own.contains("/user@") { "--user" } else { "--system" };
     let output = Command::new("busctl").args([bus, "call"]).args(manager).args(call).stdin(Stdio::null()).output();
     match output {

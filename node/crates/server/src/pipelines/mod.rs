@@ -96,7 +96,11 @@ pub(crate) async fn remove(node: NodeHandle, Path(id): Path<String>) -> ApiResul
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("first use: fnode pipeline stop {id}")).into());
     }
     let count = stored.round.steps.iter().filter(|step| step.job.is_some()).count();
-    crate::preview::effect(if count == 1 { "1 step keeps its job".to_owned() } else { format!("{count} steps keep their jobs") });
+    crate::preview::effect(if count == 1 {
+        "1 step keeps its job".to_owned()
+    } else {
+        format!("{count} steps keep their jobs")
+    });
     crate::preview::end()?;
     node.write_all(stored.removal()).await?;
     Ok(done("remove", &stored, "was removed; its jobs stay"))

@@ -195,7 +195,9 @@ pub(crate) fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<Str
     let names: BTreeSet<String> = pins.filter(|pin| pin.manifest == manifest).map(|pin| pin.service).collect();
     let mut found = Vec::new();
     for name in names {
-        let Some(serving::StoredService { service, revisions, .. }) = serving::StoredService::read(node, &name)? else { continue };
+        let Some(serving::StoredService { service, revisions, .. }) = serving::StoredService::read(node, &name)? else {
+            continue;
+        };
         let served = service.traffic.keys().chain(&service.shadow).filter_map(|number| revisions.get(number));
         let mut inputs = served.flat_map(|revision| proto::version::inputs(&revision.spec));
         found.extend(inputs.any(|input| input.manifest == manifest).then_some(name));

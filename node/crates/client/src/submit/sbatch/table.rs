@@ -141,7 +141,8 @@ pub struct KnownOption {
 impl SlurmCommand {
     /// Also those that are refused, because they decide what an abbreviation means.
     pub fn options(self) -> impl Iterator<Item = KnownOption> {
-        let rows = TABLE.iter().map(move |&(header, step, list)| (if self == Self::Sbatch { header } else { step }, list));
+        let rows =
+            TABLE.iter().map(move |&(header, step, list)| (if self == Self::Sbatch { header } else { step }, list));
         rows.filter(|(treatment, _)| *treatment != Absent).flat_map(|(treatment, list)| {
             list.split_whitespace().map(move |entry| {
                 let (form, variables) = entry.split_once(',').unwrap_or((entry, ""));

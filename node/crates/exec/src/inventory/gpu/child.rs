@@ -169,7 +169,8 @@ impl ProbeProgram {
     /// How many cards NVML and CUDA count while these devices are closed. It fails if they cannot be closed.
     pub(super) fn count_cards(&self, closed: &BTreeSet<String>, limit: Duration) -> io::Result<String> {
         let closed = closed.iter().map(|path| CString::new(path.as_str())).collect::<Result<Vec<_>, _>>()?;
-        let close = move || enter_own_mounts().and_then(|()| close_devices(&closed).map_err(io::Error::from_raw_os_error));
+        let close =
+            move || enter_own_mounts().and_then(|()| close_devices(&closed).map_err(io::Error::from_raw_os_error));
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).arg("--count").env_remove("CUDA_VISIBLE_DEVICES");
         // SAFETY: the child opens files and allocates memory, which glibc allows after a fork.

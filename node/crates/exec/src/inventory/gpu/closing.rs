@@ -27,7 +27,8 @@ impl ClosingProbe {
     pub(super) fn devices(&mut self, program: &ProbeProgram, cards: &[NvmlGpu]) -> CardDevices {
         let Ok(devices) = CardDevices::of(cards) else { return CardDevices::default() };
         self.0.take_if(|(probed, works, at)| *probed != devices || (!*works && at.elapsed() > RETRY_AFTER));
-        let (_, works, _) = self.0.get_or_insert_with(|| (devices.clone(), devices.probe(program).is_ok(), Instant::now()));
+        let (_, works, _) =
+            self.0.get_or_insert_with(|| (devices.clone(), devices.probe(program).is_ok(), Instant::now()));
         if *works { devices } else { CardDevices::default() }
     }
 }
@@ -72,7 +73,8 @@ impl CardDevices {
         let numbers = visible.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>().ok();
         let mut variables = BTreeMap::from([(OF_MACHINE.to_owned(), String::new())]);
         if let Some(numbers) = numbers.filter(|_| !own.is_empty()) {
-            let inside = numbers.iter().map(|number| numbers.iter().filter(|other| *other < number).count().to_string());
+            let inside =
+                numbers.iter().map(|number| numbers.iter().filter(|other| *other < number).count().to_string());
             let inside = Vec::from_iter(inside).join(",");
             // Apptainer's variables have a prefix.
             let names = env.keys().filter(|name| name.ends_with(VISIBLE));
@@ -89,8 +91,11 @@ mod tests {
     use super::*;
 
     fn closed(own: &str, visible: &str) -> Option<String> {
-        let cards = [("a", 2), ("b", 0), ("c", 1)]
-            .map(|(uuid, minor)| NvmlGpu { uuid: uuid.to_owned(), minor: Some(minor), ..NvmlGpu::default() });
+        let cards = [("a", 2), ("b", 0), ("c", 1)].map(|(uuid, minor)| NvmlGpu {
+            uuid: uuid.to_owned(),
+            minor: Some(minor),
+            ..NvmlGpu::default()
+        });
         let (own, env) = (own.chars().map(String::from).collect(), [(VISIBLE.to_owned(), visible.to_owned())].into());
         let ClosedDevices { paths, variables } = CardDevices::of(&cards).unwrap().closed_for(&own, &env)?;
         Some(Vec::from_iter(paths.into_iter().chain(variables.into_values())).join(" "))

@@ -23,7 +23,8 @@ const OWN_PREFIXES: [&str; 8] = [
     "PET_MASTER_PORT",
 ];
 /// Exceptions to [`OWN_PREFIXES`]. Jobs that differ in them must not share a server.
-const SHARED_PREFIXES: [&str; 6] = ["FNODE_CLOSED_DEVICES", "FNODE_UMASK", "FNODE_HOME", "FNODE_USER", "FNODE_JOB_CPUS", "FNODE_WARM_"];
+const SHARED_PREFIXES: [&str; 6] =
+    ["FNODE_CLOSED_DEVICES", "FNODE_UMASK", "FNODE_HOME", "FNODE_USER", "FNODE_JOB_CPUS", "FNODE_WARM_"];
 /// Says that the last descriptor of a message is the socket of a reusable process.
 const SOCKET_VARIABLE: &str = "FNODE_WARM_SOCKET";
 
