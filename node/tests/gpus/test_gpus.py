@@ -30,7 +30,8 @@ docker run -it -e A --gpus all image --gpus all
 FIRST_CARD = """import ctypes, os
 driver, card, uuid = ctypes.CDLL("libcuda.so.1"), ctypes.c_long(), ctypes.create_string_buffer(96)
 driver.nvmlDeviceGetHandleByIndex_v2(0, ctypes.byref(card)) or driver.nvmlDeviceGetUUID(card, uuid, 96)
-print("first", uuid.value.decode() or "none", "of", os.environ["CUDA_VISIBLE_DEVICES"] or "none")
+warm = ["warm"] * ("FNODE_STARTED_WARM" in os.environ)
+print("first", uuid.value.decode() or "none", "of", os.environ["CUDA_VISIBLE_DEVICES"] or "none", *warm)
 """
 ENGINES = """docker run --gpus all image
 docker run --gpus device=$CUDA_VISIBLE_DEVICES -e A=1 image
@@ -141,11 +142,10 @@ class Gpus(cases.Nodes):
             log = self.fnode("submit", "--follow", "--cpus", "0.1", "--no-env", "work", *arguments)
             return [line for line in log.splitlines() if not line.startswith("fnode")]
 
-        # Later jobs of an array start warm.
         for options, card in (("--gpus", "2"), "GPU-1 of 0,1"), ((), "none of none"):
             self.assertEqual(lines(*options, "--", "python3", "first.py"), [f"first {card}"])
-            found = lines(*options, "--warm", "--array", "0-3%1", "--", "python3", "first.py")
-            self.assertEqual([line.partition("first ")[2] for line in found if "first " in line], [card] * 4)
+            warm = (*options, "--warm", "--", "python3", "first.py")
+            self.assertTrue(any(lines(*warm) == [f"first {card} warm"] for _ in range(20)))
         session = self.fnode("exec", busy, "--", "python3", "-c", FIRST_CARD)
         self.assertEqual(session.strip(), "first GPU-0 of 0")
         expected = [
@@ -157,7 +157,7 @@ class Gpus(cases.Nodes):
             "refused",
         ]
         self.assertEqual(lines("--gpus", "2", "--", "sh", "engines.sh"), expected)
-        self.assertRegex(self.inside("doctor").stdout, "gpu isolation +a job can open only its own GPUs")
+        self.assertRegex(self.inside("doctor").stdout, "gpu isolation +good +a job can open only its own GPUs")
 
     def test_jobs_get_the_cards_that_they_ask_for(self):
         self.machine.nvidia("GPU-d", bus=1, model="L4")

@@ -227,7 +227,9 @@ SSH
         self.addCleanup(machine.run, "systemctl stop fnode fnode-jobs; rm -f /tmp/go /tmp/starts")
         options = "--name far --listen 127.0.0.1:0 --api 127.0.0.1:0"
         machine.run(f"PATH=/root/bin:$PATH {FNODE} node add far -- {options}")
-        answer = machine.run(f"{SUBMIT} --json --node far --memory {MEMORY} -- sh -c {shlex.quote(WAITING_JOB)} 2>/dev/null")
+        answer = machine.run(
+            f"{SUBMIT} --json --node far --memory {MEMORY} -- sh -c {shlex.quote(WAITING_JOB)} 2>/dev/null"
+        )
         job = json.loads(answer)["id"]
         holds_soon("[ -s /tmp/starts ]")
         machine.run("/root/bin/ssh 'systemctl --user restart fnode-lab'")

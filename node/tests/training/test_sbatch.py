@@ -120,13 +120,21 @@ class Details(BatchCase):
         self.start("a", "b")
         script = """for i in 1 2 3; do srun -n1 bash -c 'echo on $SLURMD_NODENAME; gate go' & done; wait
             srun -K sh -c '[ $SLURM_PROCID = 1 ] && exit 7; sleep 1000'; echo code $?
-            srun -N3 -n3 true; srun --multi-prog true; srun nothing; echo code $?; srun seq 300000 | wc -l"""
+            srun -N3 -n3 true; srun nothing; echo code $?; srun seq 300000 | wc -l"""
         job = self.sbatch("-N 2-4", script)
         self.printed(job, "waiting for the CPUs")
         self.assertEqual(sorted(self.lines(job)[:2]), ["on 127.0.0.1", "on 127.0.0.2"])
         self.open_gate("go")
         log = "\n".join(self.completed(job))
-        self.assertRegex(log, "(?s)code 7.*do not fit.*cannot honour --multi-prog.*cannot run nothing.*code 2\n600000")
+        self.assertRegex(log, "(?s)code 7.*do not fit.*cannot run nothing.*code 2\n600000")
+
+    def test_a_refused_step_ends_the_job_and_variables_of_the_shell_replace_headers(self):
+        self.start("a")
+        self.lab.environment["SBATCH_JOB_NAME"] = "of-shell"
+        job = self.sbatch("-J own --tres-per-task=cpu=2", "echo $SLURM_CPUS_PER_TASK; srun --multi-prog x; echo on")
+        self.assertEqual([self.ended(job)[key] for key in ("state", "name")], ["failed", "of-shell"])
+        self.assertEqual(self.lines(job), ["2"])
+        self.assertIn("cannot honour --multi-prog", self.ok("logs", job))
 
     def test_the_end_time_a_step_on_one_node_and_the_input_variables_are_as_in_slurm_23(self):
         self.start("a", "b")

@@ -179,7 +179,7 @@ class Generated(BatchCase):
     def test_tasks_variables_gpus_and_exit_codes_agree(self):
         self.start("a")
         for name in "s0", "s1":
-            machine = gpu_machine.GpuMachine(self.lab.base / f"machine-{name}")
+            machine = gpu_machine.GpuMachine(self.lab.shared / name)
             for number in range(generated_scripts.GPUS):
                 machine.nvidia(f"GPU-{name}-{number}", bus=number + 1)
             self.lab.start(name, "--cpus", generated_scripts.CPUS, prefix=machine.command())
@@ -197,6 +197,7 @@ class Generated(BatchCase):
                     number = real.run("sbatch", "--parsable", "job.sh", cwd=there).stdout.strip()
                     shown = lambda: real("scontrol", "show", "job", number)  # noqa: B023, E731
                     until(lambda: re.search("JobState=(COMPLETED|FAILED)", shown()), script)
+                    self.ended(job)
                     code = self.fnode("job", "wait", "--propagate", job).returncode
                     ours, theirs = (results(it, None) for it in (self.get(job), there))
                     ours["exit"], theirs["exit"] = code, int(re.search(r"ExitCode=(\d+)", shown())[1])

@@ -1,6 +1,5 @@
 //! The variables of Slurm for a script and its tasks, and the paths that differ between the nodes of a job.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
@@ -119,6 +118,7 @@ impl StepVariables<'_> {
             ("SLURM_NODEID", node.to_string()),
             ("SLURM_PROCID", part.ranks[local].to_string()),
             ("SLURM_LOCALID", local.to_string()),
+            ("SLURM_GPUS_ON_NODE", part.gpus.len().to_string()),
             ("SLURM_GTIDS", part.ranks.iter().map(u64::to_string).collect::<Vec<_>>().join(",")),
         ];
         set(&mut all, groups.iter().flat_map(|(names, value)| names.split(' ').map(|name| (name, value.clone()))));
@@ -173,6 +173,7 @@ pub(crate) fn of_task(base: &VariableMap, order: &StepOrder, task: &TaskOrder, p
         };
     }
     all.extend(task.variables.clone());
+    all.retain(|name, value| name != "SLURM_GPUS_ON_NODE" || value != "0");
     if let Some(positions) = &task.gpus {
         let lists =
             base.iter().filter(|(name, _)| name.ends_with("_VISIBLE_DEVICES") || name.ends_with("ZE_AFFINITY_MASK"));
@@ -187,19 +188,6 @@ pub(crate) fn of_task(base: &VariableMap, order: &StepOrder, task: &TaskOrder, p
                 positions.iter().enumerate().filter_map(card).copied().collect::<Vec<_>>().join(","),
             );
         }
-        set(
-            &mut all,
-            [(
-                "SLURM_GPUS_ON_NODE",
-                order
-                    .tasks
-                    .iter()
-                    .flat_map(|task| task.gpus.iter().flatten())
-                    .collect::<BTreeSet<_>>()
-                    .len()
-                    .to_string(),
-            )],
-        );
     }
     let cards = text(&all, "CUDA_VISIBLE_DEVICES").to_owned();
     set(&mut all, (!cards.is_empty()).then_some(("SLURM_STEP_GPUS", cards)));

@@ -328,7 +328,9 @@ class _ConnectedRun:
 
     _upsert_artifact = _finish_artifact = _log_artifact
 
-    def _link_model(self, original: Any, path: Any, registered_model_name: Any, name: Any = None, *args: Any, **kwargs: Any) -> None:
+    def _link_model(
+        self, original: Any, path: Any, registered_model_name: Any, name: Any = None, *args: Any, **kwargs: Any
+    ) -> None:
         guarded(_store_artifact, path, name or registered_model_name)
 
     def _use_artifact(self, original: Any, artifact_or_name: Any = None, *args: Any, **kwargs: Any) -> Any:

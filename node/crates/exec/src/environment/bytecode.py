@@ -50,7 +50,9 @@ def compile_all(modules: list[tuple[str, str, str]], store: str) -> None:
     for source, compiled, shared in modules:
         # Like pip, this skips a file that is no valid Python, such as a template.
         try:
-            py_compile.compile(source, compiled, doraise=True, invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
+            py_compile.compile(
+                source, compiled, doraise=True, invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP
+            )
         except py_compile.PyCompileError:
             continue
         if shared:

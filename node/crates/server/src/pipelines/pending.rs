@@ -6,7 +6,6 @@ use std::io;
 use std::path::PathBuf;
 
 use daemon::{NodeError, NodeHandle};
-use proto::pipeline::PIPELINES;
 use proto::version::{from_text, to_text};
 use proto::{GroupId, GroupSpec};
 
@@ -61,13 +60,10 @@ async fn submit_lacking(node: &NodeHandle, pipeline: GroupId) -> Result<(), ApiE
     let unreadable = |error: io::Error| NodeError::Unavailable(error.to_string());
     let text = std::fs::read_to_string(directory(node).join(pipeline.to_string())).map_err(unreadable)?;
     let steps: Vec<(GroupId, GroupSpec)> = from_text(&text).unwrap_or_default();
-    if PIPELINES.get(node, pipeline)?.is_none() {
-        return Ok(());
-    }
-    let documents = proto::pipeline::collection(pipeline).values(node)?.concat();
+    let Some(stored) = crate::pipeline_state::read_by_id(node, pipeline)? else { return Ok(()) };
     let (view, names) = view(node).await?;
-    // A retry that was cut, or a later one, has other jobs in its documents.
-    for (job, spec) in steps.into_iter().filter(|(job, _)| documents.contains(to_text(job).trim_matches('"'))) {
+    // A retry that was cut, or a later one, has other jobs.
+    for (job, spec) in steps.into_iter().filter(|(job, _)| stored.round.steps.iter().any(|it| it.job == Some(*job))) {
         if node.group(job)?.is_none_or(|group| group.submitted.is_none()) {
             drop(accept(node, Some(job), spec, &view, &names).await?);
         }
