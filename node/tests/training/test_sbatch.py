@@ -128,6 +128,14 @@ class Details(BatchCase):
         log = "\n".join(self.completed(job))
         self.assertRegex(log, "(?s)code 7.*do not fit.*cannot run nothing.*code 2\n600000")
 
+    def test_a_script_without_the_variables_of_the_shell_keeps_its_headers(self):
+        self.start("a")
+        self.write("sub/in", "")
+        for export in "NONE", "A=1":
+            job = self.sbatch(f"-n2 -D sub -o out --export={export}", "srun echo $SLURM_NTASKS")
+            self.assertEqual(self.completed(job), ["2", "2"])
+            self.assertEqual((self.get(job) / "sub/out").read_text(), "2\n2\n")
+
     def test_a_refused_step_ends_the_job_and_variables_of_the_shell_replace_headers(self):
         self.start("a")
         self.lab.environment["SBATCH_JOB_NAME"] = "of-shell"

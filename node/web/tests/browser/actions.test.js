@@ -215,9 +215,10 @@ scenario(
     assert.equal((await node.job(job.id)).state, 'completed');
 
     await node.call('POST', '/workspaces', { name: 'desk', user: 'ada', tools: { idle: 'sleep 600' } });
+    await node.call('POST', '/workspaces/desk/stop');
     await open('/workspaces/desk');
     await menu('Remove');
-    await see('Its programs end.');
+    await see('All its files and saves are deleted.');
     await confirm();
     await isGone('/workspaces/desk');
   },
@@ -236,7 +237,7 @@ scenario('a quota keeps the limits that have changed while its dialog was open',
 });
 
 scenario('a schedule whose token has ended runs again after it is taken over', async () => {
-  const { id, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'ada', scope: 'submit' });
+  const { id, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'ada', scope: 'write' });
   const settings = { pattern: '0 0 1 1 *', job: { project: 'demo', command: ['true'] } };
   await node.call.call({ url: node.url, token }, 'POST', '/schedules', { name: 'nightly', settings });
   await node.call('DELETE', `/tokens/${id}`);

@@ -101,6 +101,9 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, ClientError>
             "the script is a file of the job, and starts its own tasks",
         ));
     }
+    if given.starts_with('-') {
+        return Err(ClientError::usage(format!("{given} is no script"), "give all options before --sbatch"));
+    }
     client::submit::check_directory(args.dir())?;
     let script = locate(args.dir(), &args.top()?.unwrap_or_default(), given).map_err(wrong)?;
     let text = text_file::read(&args.dir().join(&script), SCRIPT_MAX, "name a script that you can read")?;
@@ -129,7 +132,8 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, ClientError>
     translation.variable(translation::PROVIDED_VARIABLE, Some(provided).filter(|names| !names.is_empty()));
     let variables: Vec<String> =
         translation.variables.iter().map(|(name, value)| format!("--env={name}={value}")).collect();
-    args.options = of_words(&variables)?.then(&options);
+    // They come last, because `--env none` removes all earlier ones.
+    args.options = options.then(&of_words(&variables)?);
     args.command = [&BATCH_COMMAND.map(str::to_owned)[..], std::slice::from_ref(&script), arguments].concat();
     warnings.extend(translation.warnings);
     Ok(Some(ScriptReport { script, options: translation.options, warnings }))

@@ -7,7 +7,16 @@ import { quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { href, useTitle } from '../../core/route.js';
 import { Button, Empty, Facts, JobLink, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
-import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation, partsOf, problemText } from '../now/capacity.js';
+import {
+  acceptsJobs,
+  freeGpus,
+  hardware,
+  isReachable,
+  nodeState,
+  reservation,
+  partsOf,
+  problemText,
+} from '../now/capacity.js';
 import { Topology } from '../now/topology.js';
 import { explainJoining, labelsOf, NodeMenu } from './actions.js';
 

@@ -148,7 +148,10 @@ fn gpus(headers: &mut SlurmOptions, layout: &Layout, given: &Options, out: &mut 
     let model = asked.iter().find_map(|gpus| gpus.0.as_ref());
     let differs = |(other, number): &Gpus| *number != count || (other.is_some() && other.as_ref() != model);
     if !given.has("gpus") && asked.iter().any(differs) {
-        return Err("the headers ask for different GPUs on each node; keep one of them, or add --nodes".to_owned());
+        return Err(format!(
+            "the headers ask for different GPUs on each node ({}); keep one of them, or add --nodes",
+            Vec::from_iter(asked.iter().map(|gpus| gpus.1.to_string())).join(" and ")
+        ));
     }
     if count > 0 {
         if !given.has("gpus") {

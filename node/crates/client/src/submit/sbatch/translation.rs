@@ -75,6 +75,7 @@ impl Translation {
     /// Passes a header to the accepting node, and shows it among the options.
     pub fn pass(&mut self, variable: &str, value: impl Display) {
         self.option("env", format!("{variable}={value}"));
+        self.variable(variable, Some(value));
     }
 
     fn add_limits(&mut self, headers: &mut SlurmOptions, given: &Options) -> Result<(), String> {
