@@ -20,7 +20,6 @@ impl Plan {
         let plan = Self::of(seed).without_faults();
         Self {
             hanging_disk: true,
-            calm: false,
             hosts: plan.hosts.max(3),
             late: None,
             phase_one_us: HANG_MAX_US + 10_000_000,

@@ -64,6 +64,7 @@ pub(crate) struct Checks {
 
 impl Checks {
     pub(crate) fn new(plan: &Plan) -> Self {
+        let is_calm = plan.calm && !plan.hanging_disk;
         Self {
             accepted: i1_accepted::Accepted::default(),
             outcome: i2_outcome::Outcomes::default(),
@@ -73,11 +74,11 @@ impl Checks {
             log: i7_log::Logs::default(),
             faults: i8_faults::FaultFailures::default(),
             copies: i9_copies::Copies::default(),
-            sweeps: i10_sweeps::Sweeps::new(plan.calm),
-            holds: i15_holds::Holds::new(plan.calm),
+            sweeps: i10_sweeps::Sweeps::new(is_calm),
+            holds: i15_holds::Holds::new(is_calm),
             rounds: i17_rounds::Rounds::default(),
             changes: i29_changes::Changes::default(),
-            once: once::Once::new(plan.calm),
+            once: once::Once::new(is_calm),
             checkpoints: checkpoints::Checkpoints::default(),
         }
     }

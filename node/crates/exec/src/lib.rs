@@ -30,6 +30,7 @@ mod golden_tests {
             &["container"],
             &[
                 ("InstallOrder", "passed to a process of the same program"),
+                ("ClosedDevices", "JSON in a variable of an order, never stored"),
                 ("HomeOverlay", "JSON in a variable of an order, never stored"),
             ],
         );

@@ -237,7 +237,8 @@ scenario('a quota keeps the limits that have changed while its dialog was open',
 });
 
 scenario('a schedule whose token has ended runs again after it is taken over', async () => {
-  const { id, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'ada', scope: 'write' });
+  await node.call('POST', '/users', { name: 'leaver' });
+  const { id, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'leaver', scope: 'write' });
   const settings = { pattern: '0 0 1 1 *', job: { project: 'demo', command: ['true'] } };
   await node.call.call({ url: node.url, token }, 'POST', '/schedules', { name: 'nightly', settings });
   await node.call('DELETE', `/tokens/${id}`);
