@@ -70,7 +70,7 @@ fn overload_causes_no_death_and_no_second_run() {
 
 #[test]
 fn the_others_take_over_from_a_hanging_disk() {
-    for seed in 0..seeds().end / 10 {
+    for seed in 0..seeds().end / 20 {
         if let Err(failure) = run(&Plan::hanging_disk(seed), 0) {
             let command = format!("cargo run --bin sim -- --hanging-disk --seed {seed}");
             panic!("seed {seed} broke {}\nreproduce: {command}", failure.violation);

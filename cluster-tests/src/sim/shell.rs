@@ -146,7 +146,9 @@ impl World {
             }
             News::Decided(group, jobs) => {
                 self.trace(|| format!("{host} -> decides {group} {jobs:?}"));
-                let calm_for_us = self.now_us - self.last_fault_us;
+                let hangs =
+                    self.plan.hanging_disk && self.hosts.iter().any(|it| it.saturation.disk_until_us > self.now_us);
+                let calm_for_us = if hangs { 0 } else { self.now_us - self.last_fault_us };
                 if let Some(submission) = self.submissions.get(&group) {
                     self.checks.faults.on_decided(group, &jobs, submission, &self.hosts)?;
                 }

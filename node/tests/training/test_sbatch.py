@@ -135,6 +135,13 @@ class Details(BatchCase):
             job = self.sbatch(f"-n2 -D sub -o out --export={export}", "srun echo $SLURM_NTASKS")
             self.assertEqual(self.completed(job), ["2", "2"])
             self.assertEqual((self.get(job) / "sub/out").read_text(), "2\n2\n")
+            for option in "--fresh", "--env=none":
+                self.assertIn("give the script anew", self.fnode("job", "rerun", job, option).stderr)
+
+    def test_a_step_without_the_variables_of_the_script_gets_none_of_the_submission(self):
+        self.start("a")
+        script = "export B=2; srun --export=B sh -c 'echo ${A-none} $B'; srun --export=NONE sh -c 'echo ${A-none}$B'"
+        self.assertEqual(self.completed(self.sbatch("--export=ALL,A=1", script)), ["none 2", "none"])
 
     def test_a_refused_step_ends_the_job_and_variables_of_the_shell_replace_headers(self):
         self.start("a")

@@ -75,6 +75,12 @@ def results(directory, left_out):
     return found
 
 
+def exit_code(real, number):
+    """Waits for a job of Slurm. `sbatch --wait` would look only every few seconds."""
+    ended = re.compile(r"(?s)JobState=(?:COMPLETED|FAILED).* ExitCode=(\d+)")
+    return int(until(lambda: ended.search(real("scontrol", "show", "job", number)), f"job {number} of Slurm")[1])
+
+
 def of_slurm(shown):
     """What `scontrol show job` says, in the terms of a request."""
     job = dict(re.findall(r"(\w+)=(\S*)", shown))
@@ -195,12 +201,11 @@ class Generated(BatchCase):
                     job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh"))["id"]
                     there = shutil.copytree(self.project, real.directory / str(seed))
                     number = real.run("sbatch", "--parsable", "job.sh", cwd=there).stdout.strip()
-                    shown = lambda: real("scontrol", "show", "job", number)  # noqa: B023, E731
-                    until(lambda: re.search("JobState=(COMPLETED|FAILED)", shown()), script)
+                    theirs_code = exit_code(real, number)
                     self.ended(job)
                     code = self.fnode("job", "wait", "--propagate", job).returncode
                     ours, theirs = (results(it, None) for it in (self.get(job), there))
-                    ours["exit"], theirs["exit"] = code, int(re.search(r"ExitCode=(\d+)", shown())[1])
+                    ours["exit"], theirs["exit"] = code, theirs_code
                     pairs = {key: (ours.get(key), theirs.get(key)) for key in sorted({*ours, *theirs})}
                     differences = [f"{key}:\n  here  {a!r}\n  Slurm {b!r}" for key, (a, b) in pairs.items() if a != b]
                     logs = [self.ok("logs", job), *(path.read_text() for path in there.glob("slurm-*.out"))]

@@ -11,6 +11,7 @@ use client::submit::sbatch::binding::{GpuBinding, take_binding};
 use client::submit::sbatch::options::{self, SlurmOptions, take, take_count};
 use client::submit::sbatch::table::SlurmCommand::Srun;
 use client::submit::sbatch::values;
+use proto::private::machine::is_of_machine;
 
 use crate::placement::{Allocation, StepRequest, place};
 use crate::tasks::StepOrder;
@@ -191,7 +192,10 @@ fn order(
         let listed: Vec<&str> = list.split(',').collect();
         if !listed.iter().any(|item| item.eq_ignore_ascii_case("ALL")) {
             let stays = |name: &str| name.starts_with("SLURM") || name.starts_with("FNODE_") || listed.contains(&name);
-            own = base.clone().into_iter().chain(own.into_iter().filter(|(name, _)| stays(name))).collect();
+            // The variables of the submitter's shell are in `base`, too.
+            let is_of_node = |name: &str| is_of_machine(name) || PLACES.split(' ').any(|place| place == name);
+            let of_node = base.clone().into_iter().filter(|(name, _)| is_of_node(name));
+            own = of_node.chain(own.into_iter().filter(|(name, _)| stays(name))).collect();
         }
         let assigned = listed.iter().filter_map(|item| item.split_once('='));
         own.extend(assigned.map(|(name, value)| (name.to_owned(), value.to_owned())));

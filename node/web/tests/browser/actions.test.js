@@ -238,10 +238,10 @@ scenario('a quota keeps the limits that have changed while its dialog was open',
 
 scenario('a schedule whose token has ended runs again after it is taken over', async () => {
   await node.call('POST', '/users', { name: 'leaver' });
-  const { id, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'leaver', scope: 'write' });
+  const { info, token } = await node.call('POST', '/tokens', { name: 'nightly', user: 'leaver', scope: 'write' });
   const settings = { pattern: '0 0 1 1 *', job: { project: 'demo', command: ['true'] } };
   await node.call.call({ url: node.url, token }, 'POST', '/schedules', { name: 'nightly', settings });
-  await node.call('DELETE', `/tokens/${id}`);
+  await node.call('DELETE', `/tokens/${info.id}`);
   const state = async () => {
     const { has_lost_token: isLost, next } = await read('/schedules/nightly');
     return [isLost, next.length > 0];

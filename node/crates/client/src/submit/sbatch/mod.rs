@@ -32,6 +32,9 @@ pub(super) async fn check_kept(
     if let Some(name) = ["cpus", "gpus", "nodes", "array", "signal"].into_iter().find(|name| given.has(name)) {
         return refuse(format!("with another --{name}, the script would keep its earlier SLURM_* variables"));
     }
+    if given.words().iter().any(|word| word == "--env=none") {
+        return refuse("--env none would also remove the variables that carry the headers".to_owned());
+    }
     let Some(dir) = dir else { return Ok(()) };
     let script = &crate::directory::top::joined(job.chdir.as_deref().unwrap_or_default(), script);
     let files = stored::manifest(client, &job.bundle).await.unwrap_or_default();
@@ -40,6 +43,9 @@ pub(super) async fn check_kept(
     };
     let new = crate::text_file::read_if_small(&dir.join(script));
     let [old, new] = [old, new].map(|text| headers::read(&text, &mut Vec::new()).unwrap_or_default());
+    if new.get("export").is_some_and(|list| !list.split(',').any(|item| item.eq_ignore_ascii_case("ALL"))) {
+        return refuse("the job would get all variables of your shell, which #SBATCH --export leaves out".to_owned());
+    }
     let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
     let changed: BTreeSet<String> = changed.map(|name| format!("--{name}")).collect();
     if changed.is_empty() {

@@ -1,15 +1,16 @@
 # The start of the `docker` and the `podman` of a job. An engine counts the cards of the machine, so the options that name
 # cards get those of the job. Names begin with _, because `-e NAME` passes the job's variables on.
+# shellcheck shell=sh disable=SC2154,SC2086 # tools.rs sets _engine, and _words has several words.
 
 # Sets _cards to the machine's names for a list of the job's cards, or for `all`.
 of_machine() {
-    _cards= _asked=$1
+    _cards='' _asked=$1
     [ "$1" != all ] || _asked=$CUDA_VISIBLE_DEVICES
     for _card in $(echo "$_asked" | tr , ' '); do
         case ${FNODE_MACHINE_GPUS+closed},$_card in
         closed,[0-9]*) _card=$(echo "$FNODE_MACHINE_GPUS," | cut -d, -f$((_card + 1))) ;;
         esac
-        [ -n "$_card" ] || { _cards= && break; }
+        [ -n "$_card" ] || { _cards='' && break; }
         _cards=${_cards:+$_cards,}$_card
     done
     [ -n "$_cards" ] && return
