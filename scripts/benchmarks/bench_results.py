@@ -64,7 +64,7 @@ def tables(bench: Bench) -> Iterator[Figure]:
             call("submit", "--array", f"1-{each}", "--wait", "--", "sh", "train.sh", f"--width={number}")
         table = partial(call, "results", "--over", "*index*", "--format", "csv")
         preview = partial(call, "retract", "prepare.sh", "--containing", "wrong")
-        listing = partial(call, "jobs", "--sort", "loss")
+        listing = partial(call, "jobs", "--sort", "metric:loss")
         if len(table().splitlines()) != CONFIGURATIONS + 1:
             raise Failed(f"the table lacks a row for each configuration: {table()[:500]}")
         sides = (partial(seconds, side) for side in (table, preview, listing))

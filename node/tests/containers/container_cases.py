@@ -259,7 +259,7 @@ class Scenarios:
         (self.dir / "code/train.py").write_text(TRACKED)
         (self.dir / "numbers.txt").write_text("1 2")
         self.fnode("dataset", "add", "default/numbers", "numbers.txt")
-        self.fnode("secret", "set", "SSH_KEY", stdin="first\nsecond")
+        self.fnode("secret", "set", "SSH_KEY", "--project", "p", stdin="first\nsecond")
         has_python = os.path.exists("/usr/bin/python3")
         script = 'echo errors >&2; exec 2>&1; echo "$ENTERED $SSH_KEY $DOCKER_HOST"\n'
         script += "cat /www/version datasets/numbers/*; echo; id -u\n"

@@ -4,15 +4,19 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use daemon::{NodeError, NodeHandle};
 use proto::version::{from_text, to_text};
 use proto::{GroupId, GroupSpec};
+use rules::cluster::view::Presence;
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 use crate::lookup::view;
 use crate::submission::accept;
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 fn directory(node: &NodeHandle) -> PathBuf {
     node.home().dir().join("pipelines")
@@ -56,6 +60,14 @@ pub(crate) fn complete(node: NodeHandle) -> impl Future<Output = ()> {
 }
 
 async fn submit_lacking(node: &NodeHandle, pipeline: GroupId) -> Result<(), ApiError> {
+    // Another node may have retried the pipeline meanwhile, and a new daemon has no connections yet.
+    loop {
+        let (view, _) = view(node).await?;
+        if view.nodes.iter().all(|(id, seen)| *id == view.me || seen.connected || seen.presence() != Presence::Up) {
+            break;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
     node.replication().catch_up().await?;
     let unreadable = |error: io::Error| NodeError::Unavailable(error.to_string());
     let text = std::fs::read_to_string(directory(node).join(pipeline.to_string())).map_err(unreadable)?;
