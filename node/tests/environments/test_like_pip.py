@@ -58,6 +58,18 @@ class LikePip(ProjectCase):
             self.assertIn(f"got {expected}", self.value(module))
 
     @pytest.mark.gate
+    def test_a_changed_list_shares_the_compiled_modules_of_its_old_packages(self):
+        self.start("a", "uv")
+        self.add_wheel("main", "tinya", "2.0")
+        code = "import os, pip, tinya; print('got', tinya.V[:3], os.stat(tinya.__cached__).st_ino)"
+        found = []
+        for text in "tinya==1.0\n", "tinya==1.0\ntinyb\n", "tinya==2.0\n":
+            self.write({"requirements.txt": text})
+            found.append(self.python(code).partition("got ")[2].split()[:2])
+        self.assertEqual([version for version, _ in found], ["1.0", "1.0", "2.0"])
+        self.assertEqual([inode == found[0][1] for _, inode in found], [True, True, False])
+
+    @pytest.mark.gate
     def test_a_private_repository_gets_the_secret_and_nothing_keeps_it(self):
         self.start("a", "uv")
         self.start("b", "uv")
