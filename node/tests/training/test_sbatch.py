@@ -143,6 +143,22 @@ class Details(BatchCase):
         script = "export B=2; srun --export=B sh -c 'echo ${A-none} $B'; srun --export=NONE sh -c 'echo ${A-none}$B'"
         self.assertEqual(self.completed(self.sbatch("--export=ALL,A=1", script)), ["none 2", "none"])
 
+    def test_the_usual_options_of_a_project_count_only_where_the_headers_are_silent(self):
+        self.start("a")
+        self.write("fnode.toml", 'options = ["--cpus=2", "--memory=1GiB", "--label=absent", "--env=A=1"]\n')
+        self.ok("node", "label", "a", "here=yes")
+        script = "echo $SLURM_CPUS_ON_NODE ${SLURM_MEM_PER_NODE-all} $A"
+        self.assertEqual(self.completed(self.sbatch("-p here --export=NONE", script)), ["2 1024 1"])
+        self.assertEqual(self.completed(self.sbatch("-p here -c1 --mem=0 --export=A=2", script)), ["1 all 2"])
+        job = self.sbatch("-p here -c1", "echo $SLURM_CPUS_PER_TASK; srun -c1 printenv OMP_NUM_THREADS", "--cpus", "2")
+        self.assertEqual(self.completed(job), ["2", "1"])
+
+    def test_a_step_gets_no_other_type_of_gpu_than_it_names(self):
+        self.start("a")
+        job = self.sbatch("-n1", "srun --gres=gpu:a100:1 true; echo on")
+        self.assertEqual((self.ended(job)["state"], self.lines(job)), ("failed", []))
+        self.assertIn("name their type in a header", self.ok("logs", job))
+
     def test_a_refused_step_ends_the_job_and_variables_of_the_shell_replace_headers(self):
         self.start("a")
         self.lab.environment["SBATCH_JOB_NAME"] = "of-shell"

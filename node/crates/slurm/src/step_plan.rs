@@ -10,6 +10,7 @@ use client::error::plain;
 use client::submit::sbatch::binding::{GpuBinding, take_binding};
 use client::submit::sbatch::options::{self, SlurmOptions, take, take_count};
 use client::submit::sbatch::table::SlurmCommand::Srun;
+use client::submit::sbatch::translation::GPU_TYPE_VARIABLE;
 use client::submit::sbatch::values;
 use proto::private::machine::is_of_machine;
 
@@ -114,7 +115,9 @@ fn request(
     given.extend(of_gpus.map(|it| ("gres", it)));
     let mut gpus = |name: &str| {
         let read = if name == "gres" { values::gres } else { values::gpus };
-        take(given, name, read, "ask only for a number of GPUs").map(|gpus| gpus.map(|gpus| gpus.1))
+        let is_of_job = |model: &String| model.eq_ignore_ascii_case(text(own, GPU_TYPE_VARIABLE));
+        let count = |value: &str| read(value).filter(|(model, _)| model.iter().all(is_of_job)).map(|(_, count)| count);
+        take(given, name, count, "ask only for a number of GPUs, and name their type in a header")
     };
     let gpus_per_node = gpus("gres")?.or(gpus("gpus-per-node")?).or(gpus("gpus")?.map(|all| all.div_ceil(nodes)));
     let gpus_per_task =

@@ -164,6 +164,8 @@ pub(crate) fn of_task(base: &VariableMap, order: &StepOrder, task: &TaskOrder, p
     let mut all = base.clone();
     if let Some(threads) = number(base, "OMP_NUM_THREADS") {
         let share = number(base, "FNODE_JOB_CPUS").unwrap_or(1) / order.tasks.len() as u64;
+        let of_step = order.changes.get("SLURM_CPUS_PER_TASK").and_then(|cpus| cpus.as_ref()?.parse().ok());
+        let share = of_step.or(number(base, "SLURM_CPUS_PER_TASK")).map_or(share, |cpus| share.min(cpus));
         set(&mut all, [("OMP_NUM_THREADS", threads.min(share).max(1).to_string())]);
     }
     for (name, value) in &order.changes {

@@ -111,14 +111,21 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, ClientError>
     let mut warnings = Vec::from_iter(slip(arguments));
     let mut headers = headers::read(&text, &mut warnings).map_err(wrong)?;
     headers.extend(of_variables(SlurmCommand::Sbatch, |name| std::env::var(name).ok()).map_err(wrong)?);
-    let mut translation = Translation::new(headers, &args.options).map_err(wrong)?;
+    let usual = of_words(&local::project_file::read(args.dir()).map_err(ClientError::Wrong)?.options)?;
+    let (usual, taken_back) = translation::divide_usual(usual, &headers);
+    let mut translation = Translation::new(headers, &usual.clone().then(&args.options)).map_err(wrong)?;
     let (after, of_job): (Vec<String>, Vec<String>) =
         translation.options.iter().cloned().partition(|word| !word.contains('='));
     args.propagate |= after.iter().any(|word| word == "--propagate");
     args.dry_run |= after.iter().any(|word| word == "--dry-run");
+    // `--export=NONE` keeps the shell's variables away, and not those that the project gives to all its jobs.
+    let (of_export, of_job): (Vec<String>, Vec<String>) = of_job.into_iter().partition(|word| word == "--env=none");
     let read = of_words(&of_job).map_err(|error| wrong(format!("{error}; correct the header")))?;
-    // The translation begins with the number of nodes on the command line, and may have lowered it to that of the tasks.
+    // The translation begins with the given number of nodes, and may have lowered it to that of the tasks.
     let options = of_values(script.rsplit('/').next().map(|name| ("name", name)))?
+        .then(&taken_back)
+        .then(&of_words(&of_export)?)
+        .then(&usual.without("nodes"))
         .then(&read)
         .then(&args.options.clone().without("nodes"));
     if options.has("signal") && !options.has("checkpoint") {

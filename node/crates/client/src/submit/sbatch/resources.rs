@@ -2,7 +2,7 @@
 //! a task, and every node of a job here gets the same amount.
 
 use super::options::{SlurmOptions, take, take_count};
-use super::translation::Translation;
+use super::translation::{GPU_TYPE_VARIABLE, Translation};
 use super::values;
 use api::options::Options;
 use proto::model::batch;
@@ -55,7 +55,7 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &Options, out: &mut T
         Some(milli) => cpus = milli.div_ceil(1_000).into(),
         None => out.option("cpus", cpus),
     }
-    let per_task = per_task.map(|each| each.min(cpus / abreast).max(1));
+    let per_task = per_task.map(|each| if given.has("cpus") { (cpus / abreast).max(1) } else { each });
     out.variable("SLURM_CPUS_ON_NODE", Some(cpus));
     out.variable("SLURM_CPUS_PER_TASK", per_task);
     out.variable("SLURM_NTASKS", layout.tasks);
@@ -154,6 +154,7 @@ fn gpus(headers: &mut SlurmOptions, layout: &Layout, given: &Options, out: &mut 
         ));
     }
     if count > 0 {
+        out.variable(GPU_TYPE_VARIABLE, model);
         if !given.has("gpus") {
             out.option("gpus", count);
         }

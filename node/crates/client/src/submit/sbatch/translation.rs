@@ -9,7 +9,7 @@ use proto::model::batch;
 use super::options::{SlurmOptions, take};
 use super::table::SlurmCommand;
 use super::{resources, values};
-use api::options::Options;
+use api::options::{JobOption, Options};
 
 /// The signal that the node sends before the timeout.
 pub const SIGNAL_VARIABLE: &str = "SBATCH_SIGNAL";
@@ -20,6 +20,47 @@ pub const IMAGE_VARIABLE: &str = "SBATCH_CONTAINER";
 
 /// The modules and the environments that the job's own environment replaces, separated by commas.
 pub const PROVIDED_VARIABLE: &str = "SBATCH_PROVIDED";
+
+/// The type of GPUs that the headers name.
+pub const GPU_TYPE_VARIABLE: &str = "SBATCH_GPU_TYPE";
+
+/// Options of fnode, and the headers that say the same.
+const HEADERS_OF_OPTIONS: [(&str, &str); 12] = [
+    ("name", "job-name"),
+    ("cpus", "cpus-per-task cpus-per-gpu mincpus exclusive ntasks ntasks-per-node ntasks-per-gpu"),
+    ("memory", "mem mem-per-cpu mem-per-gpu"),
+    ("gpus gpu-share", "gres gpus gpus-per-node gpus-per-task"),
+    ("nodes", "nodes nodelist ntasks"),
+    ("node", "nodelist exclude"),
+    ("label", "partition constraint"),
+    ("after", "dependency"),
+    ("timeout", "time"),
+    ("signal", "signal"),
+    ("array", "array"),
+    ("on-lost", "requeue no-requeue"),
+];
+
+/// The `usual` options of a project count like those of the command line, but only where the `headers` are silent. Returns
+/// those that count, and the options that take back the others.
+#[must_use]
+pub fn divide_usual(usual: Options, headers: &SlurmOptions) -> (Options, Options) {
+    let mut headers = headers.clone();
+    let gres = headers.remove("gres").and_then(|list| values::split_gres(&list).0);
+    let counts = ["gpus", "gpus-per-node", "gpus-per-task"].map(|name| values::gpus(headers.get(name)?));
+    let mut gpus = counts.into_iter().chain([gres.as_deref().and_then(values::gres)]).flatten();
+    let has_gpu_type = gpus.any(|(model, _)| model.is_some());
+    headers.extend(gres.map(|gres| ("gres", gres)));
+    let replaced = HEADERS_OF_OPTIONS.iter().filter(|(_, names)| headers.keys().any(|name| has(names, name)));
+    let replaced = replaced.flat_map(|(options, _)| options.split(' ')).chain(has_gpu_type.then_some("gpu-model"));
+    let (mut kept, mut taken_back) = (usual, Options::default());
+    for option in replaced.filter_map(JobOption::named) {
+        if kept.has(option.name) {
+            kept = kept.without(option.name);
+            taken_back.clear(option);
+        }
+    }
+    (kept, taken_back)
+}
 
 #[derive(Debug, Default)]
 pub struct Translation {
