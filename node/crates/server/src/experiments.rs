@@ -18,6 +18,7 @@ use serde_json::Value;
 use store::GroupFilter;
 
 use crate::describe::{self, Names};
+use crate::lookup::recent::RecentRecords;
 use crate::pipeline_state;
 
 /// Maximum number of jobs that resume each other.
@@ -46,9 +47,9 @@ pub(crate) struct Experiment {
 }
 
 /// Checks no rights. The jobs of one experiment are always in one project.
-#[derive(Clone, Copy)]
 pub(crate) struct ExperimentReader<'a> {
     pub(crate) node: &'a NodeHandle,
+    pub(crate) records: RecentRecords<'a>,
     pub(crate) names: &'a Names,
     /// The record of a running job, if the caller has a newer one than the log.
     pub(crate) latest: &'a dyn Fn(JobId) -> Option<JobRecord>,
@@ -106,7 +107,7 @@ impl Experiment {
 
 impl<'a> ExperimentReader<'a> {
     pub(crate) fn new(node: &'a NodeHandle, names: &'a Names) -> Self {
-        Self { node, names, latest: &|_| None }
+        Self { node, records: RecentRecords::new(node), names, latest: &|_| None }
     }
 
     /// A pipeline, or a job with those that it resumes. `None` if there is no such id.
@@ -138,16 +139,17 @@ impl<'a> ExperimentReader<'a> {
     }
 
     fn job(&self, id: JobId) -> Result<Option<ReadJob>, NodeError> {
-        let Some(group) = self.node.group(id.group)? else { return Ok(None) };
+        let Some(group) = self.records.group(id.group)? else { return Ok(None) };
         let record = match (self.latest)(id) {
-            None => self.node.job(id)?,
-            latest => latest,
+            None => self.records.job(id)?,
+            Some(latest) => Some(Arc::new(latest)),
         };
-        let line = describe::job_line(id, &group, record.as_ref(), 0, self.names);
-        let line = line.filter(|_| describe::is_listed(&group, record.as_ref(), true));
-        let is_only_submitter = record.as_ref().and_then(describe::summary).is_some_and(is_only_submitter);
+        let record = record.as_deref();
+        let line = describe::job_line(id, &group, record, 0, self.names);
+        let line = line.filter(|_| describe::is_listed(&group, record, true));
+        let is_only_submitter = record.and_then(describe::summary).is_some_and(is_only_submitter);
         let (resumed, joined) = (group.resumed_job(), joined_id(id, &group));
-        let Some((line, spec)) = line.zip(group.submitted.map(|it| it.spec)) else { return Ok(None) };
+        let Some((line, spec)) = line.zip(group.submitted.as_ref().map(|it| it.spec.clone())) else { return Ok(None) };
         let is_no_experiment = is_only_submitter || spec.options.each_checkpoint.is_some();
         Ok(Some(ReadJob { id, line, spec, resumed, joined, is_no_experiment }))
     }
@@ -155,7 +157,8 @@ impl<'a> ExperimentReader<'a> {
     /// A checkpoint has the values so far. So those of an earlier job only count until the later one has its own.
     fn with_resumed(&self, job: ReadJob) -> Result<Experiment, NodeError> {
         let ReadJob { id, mut line, spec, mut resumed, .. } = job;
-        let own_params = line.tracking.all_params(&spec.params_json);
+        let own_params =
+            if resumed.is_some() { line.tracking.all_params(&spec.params_json) } else { Default::default() };
         let (mut later, mut earlier_jobs) = (spec.clone(), Vec::new());
         while let Some(earlier) = resumed.filter(|_| earlier_jobs.len() < CHAIN_MAX)
             && let Some(earlier) = self.job(earlier)?.filter(|earlier| continues(&later, &earlier.spec))

@@ -4,9 +4,10 @@
 mod settings;
 mod surroundings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use api::job::JobStatus;
+use api::job::{JobLine, JobStatus};
+use api::track::TrackingInfo;
 use daemon::{NodeError, NodeHandle};
 use proto::JobId;
 use proto::experiment::configuration::{RunSample, configurations, differing, remove_repetition};
@@ -16,6 +17,10 @@ use crate::describe::Names;
 use crate::error::ApiError;
 use crate::experiments::{Experiment, ExperimentReader};
 use settings::JobSources;
+
+/// Limits for the threads that read the records.
+const THREADS_MAX: usize = 4;
+const RUNS_PER_THREAD: usize = 256;
 
 pub(crate) struct Configurations {
     /// The names of the settings that differ.
@@ -29,8 +34,12 @@ pub(crate) struct Configurations {
 
 pub(crate) struct ConfigurationRuns {
     pub(crate) values: Vec<Option<String>>,
+    /// Their lines have only the metrics and the goals.
     pub(crate) runs: Vec<Experiment>,
 }
+
+/// An experiment that counts unless it is reused, or the reason why it is left out.
+type ReadRun = Result<(Experiment, RunSample, Vec<JobSources>), &'static str>;
 
 #[derive(Default)]
 struct CountedRuns {
@@ -48,9 +57,13 @@ pub(crate) async fn of(
     metrics: Vec<String>,
     over: &[String],
 ) -> Result<Configurations, ApiError> {
-    let handle = node.clone();
-    let CountedRuns { experiments, mut samples, sources, mut left_out } =
-        blocking(move || counted(&handle, &ids, &metrics)).await?;
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let reads = ids.rchunks(ids.len().div_ceil(threads).max(RUNS_PER_THREAD)).map(|ids| {
+        let (node, ids, metrics) = (node.clone(), ids.to_vec(), metrics.clone());
+        blocking(move || read_runs(&node, &ids, &metrics))
+    });
+    let runs = futures::future::try_join_all(reads).await?;
+    let CountedRuns { experiments, mut samples, sources, mut left_out } = counted(runs.into_iter().flatten());
     surroundings::add_variables(node, &mut samples, &sources, over).await?;
     surroundings::add_packages(node, &mut samples, &sources, over)?;
     let mut averaged = remove_repetition(&mut samples, over);
@@ -76,12 +89,13 @@ pub(crate) async fn of(
         runs: group.iter().filter_map(|&at| experiments[at].take()).collect(),
     };
     let groups = groups.iter().map(group).collect();
+    drop_later((samples, sources));
     Ok(Configurations { settings, groups, over: averaged, left_out })
 }
 
 /// The oldest first. Blocks.
-fn counted(node: &NodeHandle, ids: &[JobId], metrics: &[String]) -> Result<CountedRuns, NodeError> {
-    let (names, mut counted, mut computed) = (Names::default(), CountedRuns::default(), BTreeSet::new());
+fn read_runs(node: &NodeHandle, ids: &[JobId], metrics: &[String]) -> Result<Vec<ReadRun>, NodeError> {
+    let (names, mut runs) = (Names::default(), Vec::with_capacity(ids.len()));
     let reader = ExperimentReader::new(node, &names);
     for &id in ids.iter().rev() {
         let Some(experiment) = reader.read(id)? else { continue };
@@ -89,23 +103,48 @@ fn counted(node: &NodeHandle, ids: &[JobId], metrics: &[String]) -> Result<Count
         if logged.is_empty() || !(metrics.is_empty() || metrics.iter().any(|name| logged.contains_key(name))) {
             continue;
         }
-        let reason = if !experiment.line.retracted.is_empty() {
-            "retracted"
+        runs.push(if !experiment.line.retracted.is_empty() {
+            Err("retracted")
         } else if experiment.line.state != JobStatus::Completed {
-            "not completed"
+            Err("not completed")
         } else {
-            let (sample, sources) = settings::read(node, &experiment)?;
-            if computed.insert(Vec::from_iter(sources.iter().map(|source| source.computed_by))) {
-                counted.experiments.push(experiment);
-                counted.samples.push(sample);
-                counted.sources.push(sources);
-                continue;
+            let (sample, sources) = settings::read(&reader, &experiment)?;
+            Ok((with_only_metrics(experiment), sample, sources))
+        });
+    }
+    Ok(runs)
+}
+
+/// The rest of its line is in its settings, and would take most of the memory.
+fn with_only_metrics(experiment: Experiment) -> Experiment {
+    let JobLine { tracking: TrackingInfo { metrics, .. }, goals, experiment: info, .. } = experiment.line;
+    let tracking = TrackingInfo { metrics, ..TrackingInfo::default() };
+    Experiment { line: JobLine { tracking, goals, experiment: info, ..JobLine::default() }, ..experiment }
+}
+
+fn counted(runs: impl Iterator<Item = ReadRun>) -> CountedRuns {
+    let (mut counted, mut computed) = (CountedRuns::default(), HashSet::new());
+    for run in runs {
+        let reason = match run {
+            Ok((experiment, sample, sources)) => {
+                if computed.insert(Vec::from_iter(sources.iter().map(|source| source.computed_by))) {
+                    counted.experiments.push(experiment);
+                    counted.samples.push(sample);
+                    counted.sources.push(sources);
+                    continue;
+                }
+                "reused"
             }
-            "reused"
+            Err(reason) => reason,
         };
         *counted.left_out.entry(reason.to_owned()).or_default() += 1;
     }
-    Ok(counted)
+    counted
+}
+
+/// Freeing many experiments takes a part of the time to read them, and no answer needs to wait for that.
+pub(crate) fn drop_later(large: impl Send + 'static) {
+    drop(daemon::spawn::blocking(move || drop(large)));
 }
 
 impl Configurations {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::job::{columns, value_of};
 use api::submit::{CHOICES, Choices};
-use daemon::{NodeError, NodeHandle};
+use daemon::NodeError;
 use proto::experiment::configuration::{RunSample, RunSettings};
 use proto::experiment::used::UsedFiles;
 use proto::version::series::bare_name;
@@ -13,7 +13,7 @@ use proto::{ContentId, GroupSpec, JobId, Member};
 use serde_json::Value;
 
 use crate::auth::rights;
-use crate::experiments::Experiment;
+use crate::experiments::{Experiment, ExperimentReader};
 use crate::trial_spec::spec_of_trial;
 
 /// Where the long lists of one job of an experiment are.
@@ -37,7 +37,11 @@ pub(super) fn add_value(settings: &mut RunSettings, name: String, value: &str) {
 }
 
 /// Blocks.
-pub(super) fn read(node: &NodeHandle, experiment: &Experiment) -> Result<(RunSample, Vec<JobSources>), NodeError> {
+pub(super) fn read(
+    reader: &ExperimentReader<'_>,
+    experiment: &Experiment,
+) -> Result<(RunSample, Vec<JobSources>), NodeError> {
+    let ExperimentReader { node, records, .. } = reader;
     let Experiment { line, params_json, steps, earlier_jobs, .. } = experiment;
     let mut params = line.command_params.clone();
     params.extend(line.tracking.all_params(params_json));
@@ -47,7 +51,7 @@ pub(super) fn read(node: &NodeHandle, experiment: &Experiment) -> Result<(RunSam
     let own = BTreeSet::from_iter(steps.iter().map(|(_, job)| job).chain(earlier_jobs).map(|job| job.group));
     let mut specs = Vec::new();
     for &id in resumed.chain(steps.iter().map(|(_, job)| job)) {
-        specs.extend(node.group(id.group)?.and_then(|group| group.submitted).map(|it| (id, it.spec)));
+        specs.extend(records.group(id.group)?.and_then(|group| Some((id, group.submitted.as_ref()?.spec.clone()))));
     }
     // A job that continues from a checkpoint has the command for both. One that only resumes a run of W&B adds its own.
     let replaced = BTreeSet::from_iter(specs.iter().filter_map(|(_, spec)| Some(spec.options.resume.as_ref()?.job)));
@@ -72,19 +76,19 @@ pub(super) fn read(node: &NodeHandle, experiment: &Experiment) -> Result<(RunSam
         if let (Member::Index(index), false) = (id.member, proto::sweep::is_sweep(&spec) || spec.repeats_trial()) {
             sample.member = Some(index);
         }
-        sources.push(sources_of(node, id, spec)?);
+        sources.push(sources_of(reader, id, spec)?);
     }
     Ok((sample, sources))
 }
 
-fn sources_of(node: &NodeHandle, id: JobId, mut spec: Arc<GroupSpec>) -> Result<JobSources, NodeError> {
-    let mut record = node.job(id)?.unwrap_or_default();
+fn sources_of(reader: &ExperimentReader<'_>, id: JobId, mut spec: Arc<GroupSpec>) -> Result<JobSources, NodeError> {
+    let (node, mut record) = (reader.node, reader.records.job(id)?.unwrap_or_default());
     let computed_by = proto::reuse::origin(&record).map_or(id, |(origin, _)| origin);
     if computed_by != id
         && let Some(group) = node.group(computed_by.group)?.filter(|group| rights::visible().allows_group(group))
         && let Some((submitted, theirs)) = group.submitted.zip(node.job(computed_by)?)
     {
-        (spec, record) = (submitted.spec, theirs);
+        (spec, record) = (submitted.spec, Arc::new(theirs));
     }
     let recorded = crate::describe::summary(&record).filter(|_| spec.external_process.is_some());
     let recorded = recorded.and_then(|summary| serde_json::from_str::<Value>(&summary.record).ok());

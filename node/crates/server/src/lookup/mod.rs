@@ -4,6 +4,7 @@
 pub mod files;
 pub(crate) mod names;
 pub(crate) mod parts;
+pub(crate) mod recent;
 pub(crate) mod times;
 
 use std::time::{Duration, Instant};

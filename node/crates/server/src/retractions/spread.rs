@@ -22,6 +22,7 @@ use crate::auth::blocking::blocking;
 use crate::auth::rights::{self, Level};
 use crate::error::ApiError;
 use crate::lookup::files::StoredFiles;
+use crate::lookup::recent::RecentRecords;
 use crate::writers::{SoughtFile, WriterIndex, WriterPreference, needs_of};
 
 /// Number of other writers of a file that are looked at.
@@ -60,6 +61,7 @@ struct DividedFiles {
 
 struct FaultSpread<'a> {
     node: &'a NodeHandle,
+    records: RecentRecords<'a>,
     writers: &'a WriterIndex,
     fault: FaultSource,
     found: SpoiledWork,
@@ -92,6 +94,7 @@ pub(super) async fn follow(
     let (found, jobs, contents, other_writers, appenders, spoiled_files) = Default::default();
     let mut spread = FaultSpread {
         node,
+        records: RecentRecords::new(node),
         writers,
         fault,
         found,
@@ -265,7 +268,7 @@ impl FaultSpread<'_> {
         if given.is_empty() || !job.has_ended {
             return Ok(());
         }
-        let group = self.node.group(job.id.group)?.unwrap_or_default();
+        let group = self.records.group(job.id.group)?.unwrap_or_default();
         let stored = StoredFiles::of(self.node, job.id, &group, self.node.job(job.id)?).await?;
         let list = stored.own_list(self.node).await?;
         for file in given {
@@ -367,7 +370,7 @@ impl FaultSpread<'_> {
             self.found.versions.push(name);
             self.versions.insert(content);
         }
-        let group = self.node.group(id.group)?.unwrap_or_default();
+        let group = self.records.group(id.group)?.unwrap_or_default();
         let stored = StoredFiles::of(self.node, *id, &group, self.node.job(*id)?.map(JobRecord::with_dropped)).await?;
         match stored.own_list(self.node).await {
             Ok(list) => {

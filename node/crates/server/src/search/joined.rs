@@ -67,7 +67,7 @@ impl JoinedRows {
         self.note_removals(node)?;
         while let Some(id) = self.outdated.pop_first() {
             let latest = |job| jobs.get(&job)?.run.latest.as_deref().cloned();
-            let experiment = ExperimentReader { node, names, latest: &latest }.read(id)?;
+            let experiment = ExperimentReader { latest: &latest, ..ExperimentReader::new(node, names) }.read(id)?;
             let mut affected = Vec::new();
             if let Some(old) = self.rows.remove(&id) {
                 self.bytes -= old.size();

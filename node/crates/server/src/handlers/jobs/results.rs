@@ -1,6 +1,6 @@
 //! The handler for the table of results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::ErrorBody;
 use api::job::relevance::{MetricKind, main_metrics, metric_kind};
@@ -56,8 +56,13 @@ async fn results(api: Api, index: JobIndex, ValidJson(request): ValidJson<Result
         return Err(ErrorBody::not_found(message, "fnode jobs --metrics shows the names").into());
     }
     if metrics.is_empty() {
-        let ranked = all().flat_map(|line| main_metrics(std::slice::from_ref(line))).map(|name| (name, ()));
-        let mut ranked = Vec::from_iter(BTreeMap::from_iter(ranked).into_keys().map(|name| (metric_kind(name), name)));
+        let mut names = BTreeSet::new();
+        for line in all() {
+            if line.tracking.metrics.keys().any(|name| !names.contains(name.as_str())) {
+                names.extend(main_metrics(std::slice::from_ref(line)));
+            }
+        }
+        let mut ranked = Vec::from_iter(names.into_iter().map(|name| (metric_kind(name), name)));
         ranked.sort_unstable();
         let has_results = ranked.first().is_some_and(|(kind, _)| *kind < MetricKind::Speed);
         ranked.retain(|(kind, _)| *kind < MetricKind::Speed || !has_results);
@@ -75,6 +80,7 @@ async fn results(api: Api, index: JobIndex, ValidJson(request): ValidJson<Result
     for group in &groups {
         rows.push(row(&api.node, group, &metrics, at).await?);
     }
+    configurations::drop_later(groups);
     Ok(Json(ResultsTable { settings, metrics, goals, rows, over, left_out }))
 }
 
