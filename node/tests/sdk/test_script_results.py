@@ -110,6 +110,22 @@ class ResultsOfScripts(cases.Nodes):
                     self.assertEqual((row["score"], row["status"]), (number, "completed"))
                     self.assertEqual(self.download(node, job, "downloaded-{}-{}".format(text, node)), text)
 
+    @pytest.mark.gate
+    def test_a_job_has_the_whole_directory_and_only_the_metrics_that_its_script_has_written(self):
+        self.write("digits/metrics.json", '{"old": 1}')
+        self.write("digits/data/same", "same")
+        self.write("digits/data/edited", "0")
+        self.use("one")
+        for number in "123":
+            job = self.run_to_its_end("one", TRAIN, number)
+            self.assertNotIn("old", self.row("one", job))
+            self.lab.run("two", "job", "get", job, "--whole", "--to", self.path(number))
+            files = [self.read(number, name) for name in ("data/same", "data/edited", "model.txt")]
+            self.assertEqual(files, ["same", str(int(number) - 1), number])
+            self.write("digits/data/edited", number)
+        job = self.run_to_its_end("one", TRAIN + "open('metrics.json', 'w').write('{\"new\": 2}')", "4")
+        self.assertEqual(self.row("one", job)["new"], 2)
+
     def test_the_results_of_a_running_script_can_be_read(self):
         for number in range(3):
             script = self.start("one", LONG, str(number))

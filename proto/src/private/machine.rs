@@ -1,6 +1,9 @@
 //! The one list of the variables that stay in a shell, because they describe its machine or its login. A job gets all
 //! others. `docs/reference/variables.md` shows the list, and a test compares the two.
 
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
 /// A `*` at the start or at the end of a name stands for any text.
 pub const OF_MACHINE: [&str; 9] = [
     // The login.
@@ -29,8 +32,14 @@ pub const OF_MACHINE: [&str; 9] = [
 /// Whether a variable describes the machine or the login.
 #[must_use]
 pub fn is_of_machine(name: &str) -> bool {
-    let mut patterns = OF_MACHINE.iter().flat_map(|group| group.split(' '));
-    patterns.any(|pattern| crate::text::matches_glob(pattern, name))
+    static PATTERNS: LazyLock<(BTreeSet<&str>, BTreeSet<&str>)> =
+        LazyLock::new(|| OF_MACHINE.iter().flat_map(|group| group.split(' ')).partition(|name| name.contains('*')));
+    let (globs, names) = &*PATTERNS;
+    let matches = |glob: &&str| match glob.strip_suffix('*') {
+        Some(start) => name.starts_with(start),
+        None => name.ends_with(&glob[1..]),
+    };
+    names.contains(name) || globs.iter().any(matches)
 }
 
 #[cfg(test)]

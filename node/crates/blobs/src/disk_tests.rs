@@ -33,7 +33,10 @@ impl BlobStore {
                 self.put_file(&dir.join(proto::model::blob::os_path(&file.path)).canonicalize().unwrap())?;
             }
         }
-        Ok(Packed { id: self.put_bytes(&surveyed.encoded)?, manifest: surveyed.manifest })
+        Ok(Packed {
+            id: self.put_bytes(&proto::model::codec::encode(&surveyed.manifest))?,
+            manifest: surveyed.manifest,
+        })
     }
 }
 

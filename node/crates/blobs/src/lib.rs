@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use directories::archive::{Archived, archive};
+pub use directories::archived_files::ArchivedFiles;
 pub use directories::decoded::SharedBundle;
 pub use directories::git_ignored::GitVariables;
 pub use directories::ignore_files::is_ignored;
@@ -123,6 +124,12 @@ impl std::ops::Deref for BlobStore {
 mod golden_tests {
     #[test]
     fn golden_files_are_complete() {
-        fixtures::golden::check_coverage(&[], &[("ChosenEntries", "a response of the API, never stored")]);
+        fixtures::golden::check_coverage(
+            &[],
+            &[
+                ("ChosenEntries", "a response of the API, never stored"),
+                ("ArchivedFile", "only in a cache with a checksum"),
+            ],
+        );
     }
 }

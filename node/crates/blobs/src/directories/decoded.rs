@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
+use proto::model::blob::FileKind;
 use proto::model::codec;
 use proto::{ContentId, Manifest};
 
@@ -76,6 +77,26 @@ impl BlobStore {
             *lock(&self.directories.manifest) = Some((id, Arc::new(manifest.clone())));
         }
         Ok(Some(manifest))
+    }
+
+    /// The contents of `files` that are not stored. The others count as used now. Those that the last long manifest has at
+    /// the same path are not read again, if that was complete a moment ago.
+    #[must_use]
+    pub fn renew_all(&self, files: &Manifest) -> BTreeMap<ContentId, u64> {
+        let last = lock(&self.directories.manifest).clone().filter(|(id, _)| self.is_whole(*id));
+        let mut earlier = last.iter().flat_map(|(_, last)| &last.files).peekable();
+        let (may_have, mut missing) = (self.may_have(files.files.len()), BTreeMap::new());
+        for file in &files.files {
+            let FileKind::File { content, size, .. } = file.kind else { continue };
+            while earlier.next_if(|other| other.path < file.path).is_some() {}
+            let is_stored = if earlier.peek() == Some(&file) && self.is_packed(content) {
+                self.touched_size(content) == Some(size)
+            } else {
+                may_have(content) && self.renew(content, size)
+            };
+            missing.extend((!is_stored).then_some((content, size)));
+        }
+        missing
     }
 
     /// Frees the memory of the last manifest.

@@ -26,6 +26,7 @@ use job_files::{Stamp, now_ns};
 const TICK: Duration = Duration::from_millis(20);
 const TICK_NS: i64 = TICK.as_nanos() as i64;
 const FILES_PER_THREAD: usize = 2;
+const LINKS_PER_THREAD: usize = 256;
 
 /// Name of the directory that contains all linked directories.
 const LINKED: &str = "linked";
@@ -104,7 +105,8 @@ impl BlobStore {
             }
         }
         let is_missing = |file: &&ManifestFile| is_new || root.join(os_path(&file.path)).symlink_metadata().is_err();
-        files.files.iter().filter(is_missing).try_for_each(|file| self.link_file(root, file))?;
+        let missing = Vec::from_iter(files.files.iter().filter(is_missing));
+        in_parallel(&missing, LINKS_PER_THREAD, |file| self.link_file(root, file), |_, linked| linked)?;
         self.separate_times(root, files);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! From a directory to a manifest, and back. `walk.rs` lists the files, `scan.rs` hashes them, and `unpack/` writes them.
 
 pub(crate) mod archive;
+pub(crate) mod archived_files;
 pub(crate) mod data;
 pub(crate) mod decoded;
 pub(crate) mod git_ignored;

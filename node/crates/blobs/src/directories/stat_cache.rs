@@ -11,6 +11,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use proto::ContentId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::BlobStore;
 use crate::error::{BlobError, at};
@@ -21,10 +23,12 @@ const VERSION: u8 = 1;
 /// Maximum size of a cache file in bytes. It is enough for a dataset with 5,000,000 files.
 const CACHE_MAX: usize = 1 << 30;
 
+type Entry = (Stamp, ContentId);
+
 /// The files of one directory by their relative path.
 #[derive(Clone, Default)]
 pub(super) struct StatCache {
-    entries: BTreeMap<String, (Stamp, ContentId)>,
+    entries: BTreeMap<String, Entry>,
 }
 
 impl StatCache {
@@ -42,7 +46,7 @@ impl StatCache {
     pub(super) fn save_file(&self, file: &Path) -> Result<(), BlobError> {
         let dir = file.parent().unwrap_or(Path::new("."));
         let mut aside = tempfile::NamedTempFile::new_in(dir).map_err(at("write", dir))?;
-        aside.write_all(&self.encode()).map_err(at("write", file))?;
+        aside.write_all(&encode(&self.entries)).map_err(at("write", file))?;
         aside.persist(file).map(drop).map_err(|error| at("name", file)(error.error))
     }
 
@@ -89,21 +93,26 @@ impl StatCache {
 
     /// Saves the cache of `dir`. Replaces an earlier one.
     pub(super) fn save(&self, store: &BlobStore, dir: &Path) -> Result<(), BlobError> {
-        let mut temp = store.temp_file()?;
-        temp.file.write_all(&self.encode()).map_err(at("write", &temp.path))?;
-        let path = cache_path(store, dir);
-        fs::rename(&temp.path, &path).map(|()| temp.path.clear()).map_err(at("name", &path))
+        save(store, dir, &encode(&self.entries))
     }
+}
 
-    fn encode(&self) -> Vec<u8> {
-        let body = bincode::serde::encode_to_vec(&self.entries, bincode::config::standard())
-            .expect("bincode can encode paths, numbers and hashes");
-        let mut bytes = Vec::with_capacity(body.len() + 33);
-        bytes.push(VERSION);
-        bytes.extend_from_slice(blake3::hash(&body).as_bytes());
-        bytes.extend_from_slice(&body);
-        bytes
-    }
+/// Replaces the cache file of `dir`.
+pub(super) fn save(store: &BlobStore, dir: &Path, bytes: &[u8]) -> Result<(), BlobError> {
+    let mut temp = store.temp_file()?;
+    temp.file.write_all(bytes).map_err(at("write", &temp.path))?;
+    let path = cache_path(store, dir);
+    fs::rename(&temp.path, &path).map(|()| temp.path.clear()).map_err(at("name", &path))
+}
+
+pub(super) fn encode<V: Serialize>(entries: &BTreeMap<String, V>) -> Vec<u8> {
+    let body = bincode::serde::encode_to_vec(entries, bincode::config::standard())
+        .expect("bincode can encode paths, numbers and hashes");
+    let mut bytes = Vec::with_capacity(body.len() + 33);
+    bytes.push(VERSION);
+    bytes.extend_from_slice(blake3::hash(&body).as_bytes());
+    bytes.extend_from_slice(&body);
+    bytes
 }
 
 pub(super) fn cache_path(store: &BlobStore, dir: &Path) -> PathBuf {
@@ -112,7 +121,7 @@ pub(super) fn cache_path(store: &BlobStore, dir: &Path) -> PathBuf {
     store.dir().join("cache").join(&name[..32])
 }
 
-fn decode(bytes: &[u8]) -> Option<BTreeMap<String, (Stamp, ContentId)>> {
+pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Option<BTreeMap<String, V>> {
     let (&version, rest) = bytes.split_first()?;
     let (checksum, body) = rest.split_at_checked(32)?;
     if version != VERSION || body.len() > CACHE_MAX || blake3::hash(body).as_bytes() != checksum {
@@ -166,8 +175,8 @@ mod tests {
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 1;
-            assert!(decode(&bad).is_none(), "byte {at}");
-            assert!(decode(&good[..at]).is_none(), "cut at {at}");
+            assert!(decode::<Entry>(&bad).is_none(), "byte {at}");
+            assert!(decode::<Entry>(&good[..at]).is_none(), "cut at {at}");
         }
     }
 
@@ -175,8 +184,8 @@ mod tests {
     fn golden_stat_cache() {
         let mut cache = StatCache::default();
         cache.note_settled("src/train.py", stamp(1_700_000_000 * SECOND, 5), ContentId([0xab; 32]));
-        let bytes = cache.encode();
+        let bytes = encode(&cache.entries);
         check("blobs.StatCache", &[Sample::new("one file", &cache.entries, bytes.clone())]);
-        attack("stat cache", &bytes, |bytes| decode(bytes).is_some());
+        attack("stat cache", &bytes, |bytes| decode::<Entry>(bytes).is_some());
     }
 }

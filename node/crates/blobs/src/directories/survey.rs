@@ -6,7 +6,6 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use proto::model::blob::os_path;
-use proto::model::codec;
 use proto::version::Pattern;
 use proto::{ByteSize, ContentId, Manifest};
 
@@ -29,8 +28,6 @@ pub struct DirSurvey {
     /// The canonical path of the directory.
     pub dir: PathBuf,
     pub manifest: Manifest,
-    /// The encoded manifest, as it is stored and sent.
-    pub encoded: Vec<u8>,
     /// For each entry of the manifest that is a regular file, its modification time. See [`Self::modified_ns`].
     pub times: Vec<Option<i64>>,
     /// Empty for a dataset or a model.
@@ -127,9 +124,7 @@ fn hash_all(
     }
     read?;
     let times = listing.scan.found.iter().map(WalkedEntry::modified_ns).collect();
-    let manifest = listing.scan.manifest;
-    let encoded = codec::encode(&manifest);
-    Ok(DirSurvey { dir: listing.root, encoded, manifest, times, privacy: DiskPrivacy::default() })
+    Ok(DirSurvey { dir: listing.root, manifest: listing.scan.manifest, times, privacy: DiskPrivacy::default() })
 }
 
 /// Like [`hash`], but a file that grows, such as the log of another run, counts with the length at which it was listed.
@@ -198,8 +193,7 @@ mod tests {
             surveyed.manifest.id(),
             store.import(&dir, &Pattern::parse("").unwrap(), Default::default, |_| {}).unwrap()
         );
-        assert_eq!(ContentId::of(&surveyed.encoded), surveyed.manifest.id());
         let again = survey(&dir, &cache, u64::MAX, false, |_| {}).unwrap();
-        assert_eq!(again.encoded, surveyed.encoded);
+        assert_eq!(again.manifest, surveyed.manifest);
     }
 }

@@ -31,7 +31,7 @@ const PATHS_MAX: usize = 100_000;
 
 /// What has happened to a path. The second includes the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Touch {
+pub(super) enum Touch {
     /// The entry was opened, or its attributes were changed. This says nothing about the entries of a directory.
     Used,
     /// The name was created, removed or renamed, so all below it may be new.
@@ -93,7 +93,7 @@ impl TouchedPaths {
         paths.map_while(move |path| path.strip_prefix(&start)).filter(|rest| !rest.is_empty())
     }
 
-    fn add(&mut self, path: String, touch: Touch) {
+    pub(super) fn add(&mut self, path: String, touch: Touch) {
         let known = self.0.entry(path).or_insert(touch);
         *known = touch.max(*known);
         if self.0.len() > PATHS_MAX {

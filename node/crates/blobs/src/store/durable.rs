@@ -28,7 +28,7 @@ impl BlobFiles {
     /// # Errors
     /// [`BlobError::Missing`] if one is not stored, or [`BlobError::Io`].
     pub fn sync(&self, ids: &[ContentId]) -> Result<(), BlobError> {
-        let is_packed = |id: &ContentId| self.inner.packs.size(*id).is_some();
+        let is_packed = |id: &ContentId| self.is_packed(*id);
         let (packed, ids): (Vec<ContentId>, Vec<ContentId>) = ids.iter().copied().partition(is_packed);
         let mut fresh = Vec::new();
         let look = |&id: &ContentId| fs::metadata(self.blob_path(id)).map(|meta| (meta.mode() & 0o777, meta.len()));

@@ -303,6 +303,12 @@ impl BlobFiles {
         self.touched_size(id).is_some()
     }
 
+    /// Whether the blob is small and stored. The answer needs no disk.
+    #[must_use]
+    pub fn is_packed(&self, id: ContentId) -> bool {
+        self.inner.packs.size(id).is_some()
+    }
+
     /// [`Self::has`] and [`Self::touch`] with one `stat`.
     pub(crate) fn touched_size(&self, id: ContentId) -> Option<u64> {
         let _gate = self.inner.gate.read().unwrap_or_else(PoisonError::into_inner);

@@ -166,7 +166,7 @@ pub(super) async fn store(
             error => error.into(),
         })?;
     bar.finish_and_clear();
-    let manifest = surveyed.encoded.clone().into();
+    let manifest = proto::model::codec::encode(&surveyed.manifest).into();
     let answer: BundleResponse =
         client.exchange(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
     bundle::upload(client, &surveyed, &answer, is_quiet).await?;

@@ -254,9 +254,8 @@ fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> 
 /// Sends the manifest and the missing files.
 async fn store(client: &mut Client, dir: &Path, bundle: Bundle, is_quiet: bool) -> Result<Sent, ClientError> {
     let Bundle { files, generated } = bundle;
-    let surveyed =
-        DirSurvey { dir: dir.to_owned(), encoded: codec::encode(&files), manifest: files, ..DirSurvey::default() };
-    let manifest = Bytes::from(surveyed.encoded.clone());
+    let surveyed = DirSurvey { dir: dir.to_owned(), manifest: files, ..DirSurvey::default() };
+    let manifest = Bytes::from(codec::encode(&surveyed.manifest));
     let mut manifest_bytes = manifest.len() as u64;
     let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
     let mut answer: BundleResponse = client.read_json(response).await?;

@@ -14,6 +14,7 @@ use crate::error::NodeError;
 use crate::files_disk;
 use crate::inventory::Inventory;
 use crate::jobs::prepare::steps::needed_outputs;
+use crate::jobs::results::script_directory;
 
 /// For each blob, the number of items and other uses that need it.
 pub(super) struct References {
@@ -130,6 +131,7 @@ fn own_uses(cleanup: &Cleanup) -> Result<BTreeSet<Root>, NodeError> {
         roots.extend(of_job(job.group, &context.job(job)?.unwrap_or_default(), Need::IN_USE).iter().map(|it| it.root));
     }
     for run in jobs.running() {
+        roots.extend(script_directory::known(jobs, &run).contents().map(Root::blob));
         roots.extend(
             jobs.versions.lineage(run.attempt.job, &run.spec)?.read.iter().map(|it| Root::manifest(it.manifest)),
         );

@@ -32,7 +32,7 @@ use crate::jobs::checkpoints::listing::has_git_credentials;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::checkpoints::{self, earlier, has_own_files, parts};
 use crate::jobs::results::early::EarlyResults;
-use crate::jobs::results::{edge, log_times, times, written};
+use crate::jobs::results::{edge, log_times, script_directory, times, written};
 use crate::jobs::tracks::tracking;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::small_outputs;
@@ -98,6 +98,7 @@ fn is_last_attempt(run: &LocalAttempt, result: &AttemptFinished) -> bool {
 
 /// Stores the checkpoint directory and the outputs, with those that earlier attempts have `left`. Blocks.
 pub(super) fn store_files(
+    jobs: &Jobs,
     run: &LocalAttempt,
     result: &AttemptFinished,
     last: LastSave,
@@ -118,7 +119,8 @@ pub(super) fn store_files(
     if !run.spec.keep_outputs {
         return Ok((None, save.checkpoint));
     }
-    let made = outputs(run, result, last != LastSave::None)?;
+    let mut made = outputs(run, result, last != LastSave::None)?;
+    made.manifest = script_directory::complete(jobs, run, made.manifest)?;
     let is_last = has_completed || (last != LastSave::None && is_last_attempt(run, result));
     let restored = earlier::restored(run).outputs;
     let of_all_ranks = lock(&run.state.saving).parts.add_beside(run, made.manifest.clone(), &restored);

@@ -133,8 +133,10 @@ async fn collect(
     recording::note_limits(run, ended);
     advice::check_restart(run).await;
     let left = earlier::for_result(run).await;
+    let work = layout::work_dir(&run.context.home, run);
+    let store_files = || collect::store_files(jobs, run, &result, last_save, &left.outputs);
     let (outputs, checkpoint) =
-        until_stored(run, ended, || collect::store_files(run, &result, last_save, &left.outputs)).await;
+        until_stored(run, ended, || run.context.blobs.with_differences(&work, store_files)).await;
     result.outputs = outputs;
     if let Some(checkpoint) = checkpoint {
         updates.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok()?;

@@ -57,6 +57,14 @@ impl Replication {
     /// # Errors
     /// [`NodeError::Unreachable`].
     pub async fn fetch_manifest(&self, manifest: ContentId) -> Result<proto::Manifest, NodeError> {
+        // The changes between threads would take longer than reading it.
+        let blobs = &self.context.blobs;
+        if blobs.is_packed(manifest)
+            && let Ok(files) = crate::bundle::read_manifest(blobs, manifest)
+        {
+            blobs.note_names(&files);
+            return Ok(files);
+        }
         let providers = self.context.event_loop.providers().await?;
         self.context.blob_link.fetch_manifest(manifest, &providers).await
     }
@@ -70,6 +78,9 @@ impl Replication {
         contents: &[(ContentId, u64)],
         progress: impl Fn(FetchProgress) + Send + Sync,
     ) -> Result<(), NodeError> {
+        if contents.iter().all(|&(id, _)| self.context.blobs.is_packed(id)) {
+            return Ok(());
+        }
         let providers = self.context.event_loop.providers().await?;
         let wanted = contents.iter().map(|&(id, size)| Wanted { id, size: Some(size) }).collect();
         self.context.blob_link.fetch_with_progress(wanted, &providers, &progress).await

@@ -61,12 +61,7 @@ pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<Bundl
     let response = blocking(move || {
         // This marks existing files as recently used, so that garbage collection does not remove them before the job
         // exists.
-        let mut missing: BTreeMap<ContentId, u64> = if blobs.is_whole(id) {
-            BTreeMap::new()
-        } else {
-            let may_have = blobs.may_have(manifest.files.len());
-            manifest.contents().filter(|&(content, size)| !(may_have(content) && blobs.renew(content, size))).collect()
-        };
+        let mut missing = if blobs.is_whole(id) { BTreeMap::new() } else { blobs.renew_all(&manifest) };
         check_room(&dir, missing.values().sum())?;
         if !withheld.is_empty() {
             missing.extend(manifest.contents().filter(|(content, _)| withheld.contains(content)));

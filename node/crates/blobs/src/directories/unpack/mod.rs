@@ -1,6 +1,7 @@
 //! [`BlobStore::unpack`] creates a directory from a bundle. The manifest is verified before anything is written. The
 //! files are written to a temporary directory, so the target directory is either complete or missing.
 
+mod differences;
 mod recycled;
 pub(super) mod spare;
 #[cfg(test)]

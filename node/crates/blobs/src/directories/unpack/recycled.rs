@@ -14,6 +14,7 @@ use proto::{Manifest, ManifestFile};
 use rustix::fs::OFlags;
 
 use super::Modes;
+use super::differences::differences;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::times::{JobTimes, time};
 use crate::directories::watch::{TouchedPaths, TreeWatch, Watches, joined, parent};
@@ -56,6 +57,18 @@ impl JobTree {
             self.watch = watches.begin(root, self.files.files.len()).map(Arc::new);
             TouchedPaths::everything()
         });
+        self.restore_paths(root, model, &touched)
+    }
+
+    /// Like [`Self::restore`], if no job has had `root` since then. Its files had no writers, so their stats show all changes.
+    pub(super) fn restore_again(&mut self, root: &Path, model: &DirectoryModel, watches: &Watches) -> io::Result<()> {
+        if self.watch.is_some() {
+            return self.restore(root, model, watches);
+        }
+        self.restore_paths(root, model, &differences(root, &self.files, &self.stamps))
+    }
+
+    fn restore_paths(&mut self, root: &Path, model: &DirectoryModel, touched: &TouchedPaths) -> io::Result<()> {
         let mut right = BTreeSet::new();
         let mut directories = vec![String::new()];
         let mut next = 0;
@@ -63,7 +76,7 @@ impl JobTree {
             next += 1;
             model.renew(&root.join(os_path(&dir)))?;
             self.watch.iter().for_each(|watch| watch.add_names(root, &dir));
-            for name in names_to_check(root, &dir, &touched)? {
+            for name in names_to_check(root, &dir, touched)? {
                 let path = joined(&dir, &name);
                 match self.check(root, &path)? {
                     Some(meta) if meta.is_dir() => directories.push(path),

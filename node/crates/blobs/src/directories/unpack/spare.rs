@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use proto::Manifest;
 
+use super::differences::differences;
 use super::recycled::{self, DirectoryModel, JobTree};
 use crate::BlobStore;
 use crate::directories::manifests::size_of;
@@ -36,6 +37,8 @@ const SURPLUS_KEPT: Duration = Duration::from_secs(5);
 const BLOCK_BYTES: u64 = 4 << 10;
 /// Number of files by which a directory is recognized as an earlier form of a bundle.
 const SAMPLES: usize = 256;
+/// With fewer files, it costs no more to look at all of them several times.
+const COMPARED_MIN: usize = 32;
 const UNUSED_MAX: Duration = Duration::from_secs(1_800);
 /// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. No other machine changes their files, so the kernel reports all changes.
 const LOCAL: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
@@ -69,6 +72,8 @@ struct LentDirectory {
     may_be_kept: bool,
     /// The stamps for the next daemon, once the job has run for some seconds.
     saved_stamps: Option<RemovedOnDrop>,
+    /// What takes the place of the watch in [`BlobStore::with_differences`].
+    differences: Option<TouchedPaths>,
 }
 
 struct SpareDirectory {
@@ -125,7 +130,8 @@ impl BlobStore {
         // The kernel may not report what is written through a mount.
         let (may_be_kept, watch) = (!checkout.has_mounts, tree.watch.filter(|_| !checkout.has_mounts));
         let tree = JobTree { watch, ..tree };
-        let lent = LentDirectory { tree, checkout, size, ended: None, may_be_kept, saved_stamps: None };
+        let lent =
+            LentDirectory { tree, checkout, size, ended: None, may_be_kept, saved_stamps: None, differences: None };
         let earlier = lock(&self.directories.spare.list).lent.insert(dir.to_owned(), lent);
         drop(earlier);
     }
@@ -138,8 +144,27 @@ impl BlobStore {
     /// The paths in `dir` that may differ from what its job has got.
     #[must_use]
     pub fn touched_paths(&self, dir: &Path) -> TouchedPaths {
-        let watch = lock(&self.directories.spare.list).lent.get(dir).and_then(|lent| lent.tree.watch.clone());
-        watch.and_then(|watch| watch.touched(dir)).unwrap_or_else(TouchedPaths::everything)
+        let list = lock(&self.directories.spare.list);
+        let (watch, differences) = list.lent.get(dir).map(|it| (it.tree.watch.clone(), it.differences.clone())).unzip();
+        drop(list);
+        let touched = differences.flatten().or_else(|| watch??.touched(dir));
+        touched.unwrap_or_else(TouchedPaths::everything)
+    }
+
+    /// Calls `store`, which looks at the changes in the directory of an ended job several times, and adds nothing to it.
+    /// Without a watch, they are searched once before.
+    pub fn with_differences<T>(&self, dir: &Path, store: impl FnOnce() -> T) -> T {
+        let list = &self.directories.spare.list;
+        let given = lock(list).lent.get(dir).map(|it| (Arc::clone(&it.tree.files), Arc::clone(&it.tree.stamps)));
+        let is_worth = |(files, _): &(Arc<Manifest>, _)| files.files.len() >= COMPARED_MIN;
+        let Some((files, stamps)) = given.filter(is_worth).filter(|_| self.touched_paths(dir).is_replaced("")) else {
+            return store();
+        };
+        let set = |found| lock(list).lent.get_mut(dir).map(|lent| lent.differences = found);
+        set(Some(differences(dir, &files, &stamps)));
+        let stored = store();
+        set(None);
+        stored
     }
 
     /// Gives `dir` to the user of its job, if an earlier job of that user has had it. Returns whether that is so.
@@ -251,7 +276,7 @@ impl BlobStore {
         let SpareDirectory { mut tree, dir, size, root, .. } = self.wait_for_spare(files, checkout)?;
         let size = if Arc::ptr_eq(&tree.files, files) { size } else { CopySize::of(files) };
         // Something may have reached the files while they waited.
-        tree.restore(&dir.0, &root.model, &self.directories.spare.watches)
+        tree.restore_again(&dir.0, &root.model, &self.directories.spare.watches)
             .and_then(|()| tree.change_to(&dir.0, Arc::clone(files), Arc::clone(times)))
             .and_then(|()| fs::rename(&dir.0, dest))
             .inspect_err(|error| tracing::debug!(%error, "cannot give the files of a job to the next"))

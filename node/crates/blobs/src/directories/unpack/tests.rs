@@ -85,12 +85,12 @@ fn describe(dir: &Path) -> Vec<(PathBuf, u32, Vec<u8>)> {
 fn outputs(store: &BlobStore, path: &Path, files: &Manifest) -> Manifest {
     let dir = &JobDirectory::open(path).unwrap();
     let how = Collecting { dir, path, original: Some(files), is_ignored: &|_| false, has_ended: true };
-    store.collect(how).unwrap().manifest
+    store.with_differences(path, || store.collect(how)).unwrap().manifest
 }
 
 #[test]
 fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
-    for seed in 0..4 {
+    for seed in 0..6 {
         let (base, mut random) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
         let store = BlobStore::open(&base.path().join("store")).unwrap();
         let kind = FileKind::File { content: store.put_bytes(b"x").unwrap(), size: 1, executable: false };
@@ -107,7 +107,8 @@ fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
                 Some(if path.starts_with('z') { 1 } else { (turn + 1) * 1_000_000_000 + path.len() as i64 })
             });
             store.attach_times(&mut files, &times).unwrap();
-            let checkout = Checkout { submitted_ns: job_files::now_ns(), ..Checkout::default() };
+            // A directory with mounts is neither watched nor kept.
+            let checkout = Checkout { submitted_ns: job_files::now_ns(), has_mounts: seed >= 4, ..Checkout::default() };
             let [work, new] = ["recycled", "new"].map(|name| base.path().join(format!("{name}{turn}/work")));
             [&work, &new].iter().for_each(|dir| fs::create_dir(dir.parent().unwrap()).unwrap());
             let bundle = store.share_bundle(files.id(), files.clone(), 0).unwrap();

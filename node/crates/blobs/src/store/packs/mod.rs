@@ -2,6 +2,7 @@
 //! newest of this process. To remove blobs, `rewrite.rs` replaces their packs. The index of all blobs is in memory.
 
 mod format;
+mod index;
 mod rewrite;
 pub(crate) mod runs;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use proto::ContentId;
 
 use crate::threads::lock;
 use format::{PackRecord, decode_index, encode_index, scan};
+use index::PackIndex;
 
 /// Larger blobs are files of their own, which linked directories share. Only those of small results are packed, too.
 pub(crate) const PACKED_MAX: u64 = 16 << 10;
@@ -46,7 +48,7 @@ pub(crate) struct Packs {
 
 #[derive(Default)]
 struct PackState {
-    index: BTreeMap<ContentId, PackPlace>,
+    index: PackIndex,
     /// The packs that grow or wait for a sync.
     open: BTreeMap<u32, OpenPack>,
     growing: Option<u32>,
@@ -209,11 +211,9 @@ impl Packs {
         self.place(id).map(|place| place.len.into())
     }
 
-    /// The ids that begin with this byte, with their sizes.
+    /// The ids that begin with this byte, with their sizes, in any order.
     pub(crate) fn with_prefix(&self, prefix: u8) -> Vec<(ContentId, u64)> {
-        let [first, last] =
-            [0, u8::MAX].map(|rest| ContentId(std::array::from_fn(|at| if at == 0 { prefix } else { rest })));
-        lock(&self.state).index.range(first..=last).map(|(&id, place)| (id, place.len.into())).collect()
+        lock(&self.state).index.with_prefix(prefix).iter().map(|(&id, place)| (id, place.len.into())).collect()
     }
 
     /// No blob was used after the time of its pack, which stands for all of them after a restart.
@@ -294,7 +294,7 @@ impl Packs {
         };
         let (mut bytes, mut seen) =
             (Vec::with_capacity(blobs.iter().map(|it| it.1.len() + format::HEADER).sum()), BTreeSet::new());
-        let new = blobs.iter().filter(|(id, _)| !state.index.contains_key(id) && seen.insert(id));
+        let new = blobs.iter().filter(|(id, _)| state.index.get(id).is_none() && seen.insert(id));
         let records: Vec<_> =
             new.map(|&(id, content)| PackRecord::append(&mut bytes, pack.len(), id, content)).collect();
         let (written, used) = (pack.file.write_all_at(&bytes, pack.len().into()), seconds(SystemTime::now()));

@@ -58,12 +58,12 @@ impl Packs {
         if state.wasteful.is_empty() {
             return BTreeMap::new();
         }
-        state.index.values().for_each(|place| *sizes.entry(place.pack).or_default() += place.len + HEADER as u32);
+        state.index.iter().for_each(|(_, place)| *sizes.entry(place.pack).or_default() += place.len + HEADER as u32);
         sizes.retain(|_, size| *size < FULL / 16);
         state.wasteful.extend(sizes.keys().filter(|_| sizes.len() > SMALL_PACKS_MAX));
         state.growing.take_if(|number| state.wasteful.contains(number));
         let mut old: BTreeMap<_, _> = state.wasteful.iter().map(|&number| (number, Vec::new())).collect();
-        for (&id, &place) in &state.index {
+        for (&id, &place) in state.index.iter() {
             old.entry(place.pack).and_modify(|blobs| blobs.push((id, place)));
         }
         old.values_mut().for_each(|blobs| blobs.sort_unstable_by_key(|(_, place)| place.offset));

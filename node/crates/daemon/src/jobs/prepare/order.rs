@@ -15,6 +15,7 @@ use super::{JobVariables, place};
 use crate::jobs::attempt::layout::{attempt_dir, work_dir};
 use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::restore;
+use crate::jobs::results::script_directory;
 use crate::jobs::rounds::{meeting, sharing};
 use crate::jobs::{Jobs, LocalAttempt, containers};
 
@@ -27,6 +28,12 @@ pub(crate) async fn order(jobs: &Arc<Jobs>, run: &LocalAttempt, env: JobVariable
         Some(arguments) => run.with_spec(|spec| spec.command.extend(arguments)),
         None => run.clone(),
     };
+    if run.spec.external_process.is_some() {
+        let (jobs, run) = (jobs.clone(), run.clone());
+        if let Ok(Err(error)) = crate::spawn::blocking(move || script_directory::offer_known(&jobs, &run)).await {
+            tracing::debug!(%error, "all files of a script will be copied");
+        }
+    }
     run.fetching("its image", containers::wrap(jobs, run, on_host(jobs, run, env))).await
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod logs;
 pub mod reported;
 pub(crate) mod runtime_info;
 mod scores;
+pub(crate) mod script_directory;
 pub mod times;
 pub(crate) mod traceback;
 pub(crate) mod used;

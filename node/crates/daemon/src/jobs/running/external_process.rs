@@ -22,8 +22,9 @@ use rustix::process::{PidfdFlags, Signal, pidfd_open};
 use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::jobs::results::script_directory::{FOUND_FILE, KNOWN_FILE};
 use crate::spawn;
-use blobs::{Archived, GitVariables, archive};
+use blobs::{Archived, ArchivedFiles, GitVariables, archive};
 use exec::process;
 use exec::protocol::ProcessId;
 use local::selection::shared;
@@ -138,7 +139,7 @@ fn open_end_pipe(track: &Path) -> io::Result<pipe::Receiver> {
     pipe::OpenOptions::new().read_write(true).open_receiver(path)
 }
 
-/// Copies the files of the directory, so that they become the outputs of the job.
+/// Copies the files of the directory that the node lacks, so that they become the outputs of the job.
 fn keep(directory: &Path, started_ns: i64) {
     let Ok(job_dir) = std::env::current_dir() else { return };
     if is_no_project(directory) {
@@ -156,7 +157,9 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
     std::fs::write(&list_file, "")?;
     let noted = std::fs::read_to_string(job_dir.with_file_name(GIT_VARIABLES)).ok();
     let user = noted.and_then(|text| codec::from_text(&text)).unwrap_or_else(GitVariables::of_this_process);
-    let mut archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES, &user)?;
+    let known = ArchivedFiles::decode(&job_files::read(&job_dir.with_file_name(KNOWN_FILE)).unwrap_or_default());
+    let mut archived = archive(directory, job_dir, ARCHIVE_MAX_BYTES, &user, &known)?;
+    std::fs::write(job_dir.with_file_name(FOUND_FILE), archived.found.encode())?;
     if archived.left_out > 0 {
         println!(
             "fnode: {} files in {} are not stored, because they are too large or cannot be read",
@@ -176,9 +179,9 @@ fn copy(directory: &Path, job_dir: &Path, started_ns: i64) -> Result<(), Box<dyn
 /// the last change also shows a file that was moved or unpacked.
 fn changed_since<'a>(directory: &Path, archived: &'a Archived, started_ns: i64) -> Vec<&'a str> {
     let mut changed = Vec::new();
-    for (path, _) in &archived.entries {
-        let meta = directory.join(os_path(path)).symlink_metadata();
-        if !meta.is_ok_and(|meta| job_files::Stamp::of(&meta).ctime_ns < started_ns) {
+    for (path, stamp) in &archived.entries {
+        let stamp = stamp.or_else(|| job_files::Stamp::at(&directory.join(os_path(path))));
+        if stamp.is_none_or(|stamp| stamp.ctime_ns >= started_ns) {
             changed.push(path.as_str());
         }
     }
@@ -191,9 +194,12 @@ fn private_files(directory: &Path, archived: &mut Archived, started_ns: i64) -> 
     let shared = blobs::SharedPatterns::new(&patterns, start);
     archived.privacy.add_private(archived.entries.iter().map(|it| &it.0).filter(|path| shared.closes(path)).cloned());
     let mut written = HashSet::new();
-    for (path, written_ns) in &archived.entries {
+    for (path, stamp) in &archived.entries {
         // A time does not tell who has written a file, and a user may edit `.env` while the script runs.
-        if *written_ns >= started_ns && !may_be_edited_credential(path) && !shared.closes(path) {
+        if stamp.is_some_and(|stamp| stamp.mtime_ns >= started_ns)
+            && !may_be_edited_credential(path)
+            && !shared.closes(path)
+        {
             written.insert(path.as_str());
         }
     }

@@ -21,6 +21,7 @@ use crate::context::unix_ms;
 use crate::jobs::attempt::layout::{
     artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, start_files, track_path, work_dir,
 };
+use crate::jobs::results::script_directory;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::spawn::lock;
@@ -145,7 +146,9 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     // The runner does not know the start of an attempt that it has lost.
     let noted_unix_ms = storing.started.get().map_or(0, |started| started.started_unix_ms);
     let started_unix_ms = started_unix_ms.max(noted_unix_ms);
-    if imports.has_ended || started_unix_ms == 0 || !has_logs(run) {
+    // The files of a script that was started by hand arrive at its end.
+    let is_script = run.spec.external_process.is_some();
+    if imports.has_ended || started_unix_ms == 0 || !has_logs(run) || (is_script && !reason.is_last()) {
         return Ok(());
     }
     let mut roots =
@@ -173,7 +176,11 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
         run.checkpoint.is_none() && meta.is_ok_and(|meta| size().is_some_and(|size| size < meta.len()))
     };
     // Times cannot tell the files of the node from those that the job has written in its first moment.
+    let written = is_script.then(|| script_directory::written(run));
     let is_given = |path: &str, changed_unix_ms: u64| {
+        if let Some(written) = &written {
+            return !written.contains(path);
+        }
         let has_inputs = run.spec.inputs.is_some()
             || !proto::pipeline::job_inputs(&run.spec).is_empty()
             || !api::submit::Choices::of(&run.spec.env).needs.is_empty();

@@ -1,0 +1,66 @@
+//! Lets a script that was started by hand store only the files that have changed since its user's last one.
+//!
+//! The process that copies the directory has the rights of the user, and must not get files by naming their hashes. So the
+//! node tells it which files are known, signs that list, and takes unchanged files only from there.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use blobs::{ArchivedFiles, BlobError};
+use proto::directory::WRITTEN_FILE;
+use proto::{ContentId, Manifest};
+
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log, work_dir};
+use crate::jobs::{Jobs, LocalAttempt};
+
+/// Files in the directory of the attempt. The node writes the first two.
+pub(crate) const KNOWN_FILE: &str = ".fnode-known";
+const SIGNATURE_FILE: &str = ".fnode-known-signature";
+pub(crate) const FOUND_FILE: &str = ".fnode-found";
+
+/// `None` for other jobs. It is no path, so no other cache has this name.
+fn archive_name(run: &LocalAttempt) -> Option<PathBuf> {
+    Some(format!("script of {:?} in {}", run.spec.user, run.spec.external_process.as_ref()?.directory).into())
+}
+
+/// Call it before the start. Blocks.
+pub(crate) fn offer_known(jobs: &Jobs, run: &LocalAttempt) -> io::Result<()> {
+    let Some(name) = archive_name(run) else { return Ok(()) };
+    let (dir, known) = (attempt_dir(&run.context.home, run.attempt), run.context.blobs.archived_files(&name).encode());
+    let signature = jobs.programs.tokens.sign_note(run.attempt.job.group, ContentId::of(&known).0.to_vec());
+    for (file, bytes) in [(SIGNATURE_FILE, signature), (KNOWN_FILE, known)] {
+        job_files::append_to(&dir.join(file), 0o644)?.write_all(&bytes)?;
+    }
+    Ok(())
+}
+
+/// What [`offer_known`] has written. No clean-up may remove these files while the script runs. Blocks.
+pub(crate) fn known(jobs: &Jobs, run: &LocalAttempt) -> ArchivedFiles {
+    let dir = attempt_dir(&run.context.home, run.attempt);
+    let [signature, known] =
+        [SIGNATURE_FILE, KNOWN_FILE].map(|file| job_files::read(&dir.join(file)).unwrap_or_default());
+    let signed = jobs.programs.tokens.verify_note(run.attempt.job.group, &signature);
+    if signed == Some(&ContentId::of(&known).0[..]) { ArchivedFiles::decode(&known) } else { ArchivedFiles::default() }
+}
+
+/// Adds the unchanged files to the `copied` ones. Blocks.
+pub(crate) fn complete(jobs: &Jobs, run: &LocalAttempt, copied: Manifest) -> Result<Manifest, BlobError> {
+    let Some(name) = archive_name(run) else { return Ok(copied) };
+    let found = job_files::read(&attempt_dir(&run.context.home, run.attempt).join(FOUND_FILE)).unwrap_or_default();
+    let found = ArchivedFiles::decode(&found);
+    let (unchanged, lost) = run.context.blobs.complete_archive(&name, &known(jobs, run), found, &copied)?;
+    if let Some(first) = lost.first() {
+        note_in_log(
+            run,
+            &format!("the node has lost {} unchanged files of the directory, such as {first}", lost.len()),
+        );
+    }
+    Ok(proto::checkpoint::files::merged(&unchanged, &copied))
+}
+
+/// The paths that the script has written. All copies are new, so their times do not tell. Blocks.
+pub(crate) fn written(run: &LocalAttempt) -> BTreeSet<String> {
+    let list = job_files::read(&work_dir(&run.context.home, run).join(WRITTEN_FILE)).unwrap_or_default();
+    serde_json::from_slice(&list).unwrap_or_default()
+}
