@@ -145,8 +145,11 @@ class Details(BatchCase):
 
     def test_the_usual_options_of_a_project_count_only_where_the_headers_are_silent(self):
         self.start("a")
-        self.write("fnode.toml", 'options = ["--cpus=2", "--memory=1GiB", "--label=absent", "--env=A=1"]\n')
-        self.ok("node", "label", "a", "here=yes")
+        self.write("fnode.toml", 'options = ["--cpus=2", "--memory=1GiB", "--label=main", "--env=A=1"]\n')
+        self.ok("node", "label", "a", "here=yes", "main=yes")
+        job = self.sbatch("-p gone,here -n2", "echo $SLURM_JOB_PARTITION; srun -n1 --exact printenv OMP_NUM_THREADS")
+        self.assertEqual(self.completed(job), ["here", "1"])
+        self.assertIn("main", self.ok("--json", "submit", "--dry-run", "--sbatch", "job.sh"))
         script = "echo $SLURM_CPUS_ON_NODE ${SLURM_MEM_PER_NODE-all} $A"
         self.assertEqual(self.completed(self.sbatch("-p here --export=NONE", script)), ["2 1024 1"])
         self.assertEqual(self.completed(self.sbatch("-p here -c1 --mem=0 --export=A=2", script)), ["1 all 2"])

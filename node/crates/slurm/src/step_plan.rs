@@ -20,6 +20,7 @@ use crate::variables::{NAMES, PLACES};
 use crate::{VariableMap, number, text};
 
 const INPUT_MAX: u64 = 4 << 20;
+const THREADS: &str = "OMP_NUM_THREADS";
 const TASKS_MAX: u64 = 1_024;
 
 /// When the remaining tasks are ended.
@@ -72,6 +73,11 @@ pub(crate) fn plan(
     let is_alone = take(&mut given, "mpi", |kind| (kind == "none" || step.tasks == 1).then_some(()), remedy)?.is_some();
     if step.tasks > 1 && !is_alone && uses_mpi(command) {
         return Err(format!("each task would be rank 0 of 1; {remedy}, or add --mpi=none for independent tasks"));
+    }
+    // Such a step has only the CPUs that it asks for.
+    let is_exact = ["exact", "exclusive"].iter().any(|name| given.contains_key(name));
+    if let Some(threads) = number(own, THREADS).filter(|_| is_exact && own.get(THREADS) == base.get(THREADS)) {
+        own.insert(THREADS.to_owned(), threads.min(step.cpus_per_task).to_string());
     }
     own.extend(given.remove("open-mode").map(|mode| ("SLURM_OPEN_MODE".to_owned(), format!("{mode:.1}"))));
     let order = order(&mut given, command, own.clone(), base)?;

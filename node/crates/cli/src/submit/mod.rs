@@ -171,7 +171,7 @@ async fn finish(
     args: &SubmitArgs,
     output: Printer,
 ) -> Result<Exit, ClientError> {
-    let is_array = response.jobs > 1;
+    let is_array = response.jobs > 1 || args.options.value("array").is_some();
     if args.follow && !is_array {
         return follow::follow_to_end(client, &response.id, &LogStart::default(), args.propagate, output).await;
     }

@@ -113,7 +113,8 @@ pub fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, ClientError>
     headers.extend(of_variables(SlurmCommand::Sbatch, |name| std::env::var(name).ok()).map_err(wrong)?);
     let usual = of_words(&local::project_file::read(args.dir()).map_err(ClientError::Wrong)?.options)?;
     let (usual, taken_back) = translation::divide_usual(usual, &headers);
-    let mut translation = Translation::new(headers, &usual.clone().then(&args.options)).map_err(wrong)?;
+    let mut translation =
+        Translation::new(headers, &usual.clone().without("label").then(&args.options)).map_err(wrong)?;
     let (after, of_job): (Vec<String>, Vec<String>) =
         translation.options.iter().cloned().partition(|word| !word.contains('='));
     args.propagate |= after.iter().any(|word| word == "--propagate");

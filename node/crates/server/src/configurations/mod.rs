@@ -6,11 +6,12 @@ mod surroundings;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use api::job::{JobLine, JobStatus};
-use api::track::TrackingInfo;
+use api::job::JobStatus;
+use api::track::MetricInfo;
 use daemon::{NodeError, NodeHandle};
 use proto::JobId;
 use proto::experiment::configuration::{RunSample, configurations, differing, remove_repetition};
+use proto::experiment::marks::{MetricGoals, goal};
 
 use crate::auth::blocking::blocking;
 use crate::describe::Names;
@@ -34,16 +35,45 @@ pub(crate) struct Configurations {
 
 pub(crate) struct ConfigurationRuns {
     pub(crate) values: Vec<Option<String>>,
-    /// Their lines have only the metrics and the goals.
-    pub(crate) runs: Vec<Experiment>,
+    pub(crate) runs: Vec<CountedRun>,
+}
+
+/// What a table needs of an [`Experiment`], beside its settings.
+pub(crate) struct CountedRun {
+    pub(crate) id: JobId,
+    pub(crate) is_pipeline: bool,
+    pub(crate) metrics: Vec<(String, MetricInfo)>,
+    goals: MetricGoals,
+    pub(crate) earlier_jobs: Vec<JobId>,
+    pub(crate) curves: BTreeMap<String, (JobId, String)>,
+}
+
+impl CountedRun {
+    fn of(experiment: Experiment) -> Self {
+        let is_pipeline = experiment.is_pipeline();
+        let Experiment { id, line, earlier_jobs, curves, .. } = experiment;
+        let mut metrics = Vec::from_iter(line.tracking.metrics);
+        metrics.shrink_to_fit();
+        Self { id, is_pipeline, metrics, goals: line.goals, earlier_jobs, curves }
+    }
+
+    pub(crate) fn metric(&self, name: &str) -> Option<&MetricInfo> {
+        let at = self.metrics.binary_search_by(|(other, _)| other.as_str().cmp(name)).ok()?;
+        Some(&self.metrics[at].1)
+    }
+
+    /// 1 if more of the metric is better, -1 if less is, and 0 if nobody has declared that.
+    pub(crate) fn goal(&self, name: &str) -> i8 {
+        goal(&self.goals, name, self.metric(name).and_then(|metric| metric.summary).unwrap_or_default())
+    }
 }
 
 /// An experiment that counts unless it is reused, or the reason why it is left out.
-type ReadRun = Result<(Experiment, RunSample, Vec<JobSources>), &'static str>;
+type ReadRun = Result<(CountedRun, RunSample, Vec<JobSources>), &'static str>;
 
 #[derive(Default)]
 struct CountedRuns {
-    experiments: Vec<Experiment>,
+    experiments: Vec<CountedRun>,
     samples: Vec<RunSample>,
     sources: Vec<Vec<JobSources>>,
     left_out: BTreeMap<String, u64>,
@@ -109,17 +139,10 @@ fn read_runs(node: &NodeHandle, ids: &[JobId], metrics: &[String]) -> Result<Vec
             Err("not completed")
         } else {
             let (sample, sources) = settings::read(&reader, &experiment)?;
-            Ok((with_only_metrics(experiment), sample, sources))
+            Ok((CountedRun::of(experiment), sample, sources))
         });
     }
     Ok(runs)
-}
-
-/// The rest of its line is in its settings, and would take most of the memory.
-fn with_only_metrics(experiment: Experiment) -> Experiment {
-    let JobLine { tracking: TrackingInfo { metrics, .. }, goals, experiment: info, .. } = experiment.line;
-    let tracking = TrackingInfo { metrics, ..TrackingInfo::default() };
-    Experiment { line: JobLine { tracking, goals, experiment: info, ..JobLine::default() }, ..experiment }
 }
 
 fn counted(runs: impl Iterator<Item = ReadRun>) -> CountedRuns {

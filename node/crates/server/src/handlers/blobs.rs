@@ -379,7 +379,7 @@ async fn kept(
     let (group, job) = job_records(node, id).await?;
     let spec = group.submitted.as_ref().map(|submitted| &submitted.spec);
     if spec.is_some_and(|spec| !spec.array.is_empty()) && id.member == Member::Only {
-        let hint = format!("name one of its jobs, as in: fnode job get {id}/1");
+        let hint = format!("name one of its jobs, as in: fnode job get {id}/INDEX");
         return Err(ErrorBody::bad_input(
             format!("job {id} is an array, and each of its jobs has its own files"),
             hint,

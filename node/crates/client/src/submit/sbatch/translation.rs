@@ -24,15 +24,14 @@ pub const PROVIDED_VARIABLE: &str = "SBATCH_PROVIDED";
 /// The type of GPUs that the headers name.
 pub const GPU_TYPE_VARIABLE: &str = "SBATCH_GPU_TYPE";
 
-/// Options of fnode, and the headers that say the same.
-const HEADERS_OF_OPTIONS: [(&str, &str); 12] = [
+/// Options of fnode, and the headers that say the same. A label may be a partition or a feature, so no header replaces it.
+const HEADERS_OF_OPTIONS: [(&str, &str); 11] = [
     ("name", "job-name"),
     ("cpus", "cpus-per-task cpus-per-gpu mincpus exclusive ntasks ntasks-per-node ntasks-per-gpu"),
     ("memory", "mem mem-per-cpu mem-per-gpu"),
     ("gpus gpu-share", "gres gpus gpus-per-node gpus-per-task"),
     ("nodes", "nodes nodelist ntasks"),
     ("node", "nodelist exclude"),
-    ("label", "partition constraint"),
     ("after", "dependency"),
     ("timeout", "time"),
     ("signal", "signal"),
@@ -174,7 +173,8 @@ impl Translation {
             "open-mode" => self.variable("SLURM_OPEN_MODE", value.to_lowercase().get(..1)),
             "partition" => {
                 self.add_labels(&value.replace(',', "|"))?;
-                self.variable("SLURM_JOB_PARTITION", value.split(',').next());
+                // The node chooses the first one that it is in.
+                self.variable("SLURM_JOB_PARTITION", Some(value));
             }
             "constraint" => self.add_labels(value)?,
             "exclusive" if !["", "exclusive", "user", "mcs", "topo"].contains(&value) => {

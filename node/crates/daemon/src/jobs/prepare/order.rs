@@ -34,7 +34,18 @@ pub(crate) async fn order(jobs: &Arc<Jobs>, run: &LocalAttempt, env: JobVariable
             tracing::debug!(%error, "all files of a script will be copied");
         }
     }
-    run.fetching("its image", containers::wrap(jobs, run, on_host(jobs, run, env))).await
+    let mut order = on_host(jobs, run, env);
+    if let Some(partitions) = order.start.env.get_mut("SLURM_JOB_PARTITION").filter(|list| list.contains(',')) {
+        *partitions = own_partition(jobs, partitions).await?;
+    }
+    run.fetching("its image", containers::wrap(jobs, run, order)).await
+}
+
+/// The first of the partitions that a batch script allows for which this node has a label.
+async fn own_partition(jobs: &Jobs, allowed: &str) -> Result<String, StartFailure> {
+    let view = jobs.context.event_loop.view().await.map_err(|_| super::steps::NOT_YET)?;
+    let has_label = |name: &&str| view.nodes.get(&view.me).is_some_and(|own| own.capacity.labels.contains_key(*name));
+    Ok(allowed.split(',').find(has_label).unwrap_or(allowed).to_owned())
 }
 
 /// The order for an attempt whose directory is complete. `extra` are the variables of its secrets and its environment.

@@ -244,7 +244,11 @@ async fn source(node: &NodeHandle, id: JobId) -> Result<FileSource, ApiError> {
     let spec = &group.submitted.as_ref().ok_or_else(|| no_job(&id.to_string()))?.spec;
     if !spec.array.is_empty() && id.member == Member::Only {
         let message = format!("job {id} is an array, and each of its jobs has its own files");
-        return Err(ErrorBody::bad_input(message, format!("name one of its jobs, such as {id}/1")).into());
+        return Err(ErrorBody::bad_input(
+            message,
+            format!("name one of its jobs, such as {id}/{}", spec.array.nth(0).unwrap_or(0)),
+        )
+        .into());
     }
     if let Some(live) = live {
         check_live_readable(node, id, spec)?;

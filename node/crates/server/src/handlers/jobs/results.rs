@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::ErrorBody;
-use api::job::relevance::{MetricKind, main_metrics, metric_kind};
+use api::job::relevance::{MetricKind, metric_kind};
 use api::job::{columns, value_of};
 use api::results::{ResultsRequest, ResultsRow, ResultsTable};
 use api::search::{ColumnSummary, SearchRequest};
@@ -15,9 +15,8 @@ use proto::model::statistic::Statistic;
 use serde_json::Value;
 
 use crate::Api;
-use crate::configurations::{self, ConfigurationRuns, Configurations};
+use crate::configurations::{self, ConfigurationRuns, Configurations, CountedRun};
 use crate::error::{ApiResult, ValidJson};
-use crate::experiments::Experiment;
 use crate::route::{Right, Route};
 use crate::search::JobIndex;
 
@@ -49,19 +48,15 @@ async fn results(api: Api, index: JobIndex, ValidJson(request): ValidJson<Result
     let ids = crate::search::selected(&index, search).await?;
     let Configurations { settings, groups, over, mut left_out } =
         configurations::of(&api.node, ids, names.clone(), &over).await?;
-    let all = || groups.iter().flat_map(|group| &group.runs).map(|run| &run.line);
-    let is_logged = |name: &&str| all().any(|line| line.tracking.metrics.contains_key(*name));
+    let all = || groups.iter().flat_map(|group| &group.runs);
+    let is_logged = |name: &&str| all().any(|run| run.metric(name).is_some());
     if let Some(name) = names.iter().map(String::as_str).chain(at.map(|it| it.1)).find(|name| !is_logged(name)) {
         let message = format!("no matching experiment has completed with the metric {name:?}");
         return Err(ErrorBody::not_found(message, "fnode jobs --metrics shows the names").into());
     }
     if metrics.is_empty() {
-        let mut names = BTreeSet::new();
-        for line in all() {
-            if line.tracking.metrics.keys().any(|name| !names.contains(name.as_str())) {
-                names.extend(main_metrics(std::slice::from_ref(line)));
-            }
-        }
+        let numeric = all().flat_map(|run| &run.metrics).filter(|(_, it)| columns::number(&it.value()).is_some());
+        let names = BTreeSet::from_iter(numeric.map(|(name, _)| name.as_str()));
         let mut ranked = Vec::from_iter(names.into_iter().map(|name| (metric_kind(name), name)));
         ranked.sort_unstable();
         let has_results = ranked.first().is_some_and(|(kind, _)| *kind < MetricKind::Speed);
@@ -69,7 +64,7 @@ async fn results(api: Api, index: JobIndex, ValidJson(request): ValidJson<Result
         metrics = ranked.into_iter().map(|(_, name)| name.to_owned()).collect();
     }
     for name in &metrics {
-        let values = all().filter_map(|line| columns::number(&line.tracking.metrics.get(name)?.value()));
+        let values = all().filter_map(|run| columns::number(&run.metric(name)?.value()));
         let count = values.filter(|value| !value.is_finite()).count() as u64;
         left_out.extend((count > 0 && at.is_none()).then(|| (format!("whose {name} is NaN or infinite"), count)));
     }
@@ -105,7 +100,7 @@ async fn row(
             futures::stream::iter(reads).buffered(CURVES_AT_ONCE).try_collect().await?
         } else {
             let (statistic, name) = Statistic::split(name);
-            let found = group.runs.iter().filter_map(|run| run.line.tracking.metrics.get(name));
+            let found = group.runs.iter().filter_map(|run| run.metric(name));
             found
                 .map(|metric| columns::number(&statistic.map_or_else(|| metric.value(), |it| metric.get(it).0)))
                 .collect()
@@ -118,19 +113,19 @@ async fn row(
 /// The value of the metric `name` at the step where another one has its extreme. `None` if it has none there.
 async fn at_step(
     node: &NodeHandle,
-    run: &Experiment,
+    run: &CountedRun,
     name: &str,
     (extreme, other): (Statistic, &str),
 ) -> Result<Option<f64>, NodeError> {
-    let Some(step) = run.line.tracking.metrics.get(other).and_then(|metric| metric.get(extreme).1) else {
+    let Some(step) = run.metric(other).and_then(|metric| metric.get(extreme).1) else {
         return Ok(None);
     };
     let (job, name) = run.curves.get(name).map_or((run.id, name), |(job, name)| (*job, name));
-    if run.is_pipeline() && job == run.id {
+    if run.is_pipeline && job == run.id {
         return Ok(None);
     }
     let range = PointRange { by_time: false, from: step, to: step, points: POINTS_OF_STEP };
-    let resumed = run.earlier_jobs.iter().rev().filter(|_| !run.is_pipeline());
+    let resumed = run.earlier_jobs.iter().rev().filter(|_| !run.is_pipeline);
     for job in [job].into_iter().chain(resumed.copied()) {
         let page = node.jobs().reduced_range((job, 0), name, range, Reduction::Peaks).await?;
         if let Some(point) = page.iter().flat_map(|page| &page.points).rfind(|point| point.step == step) {
