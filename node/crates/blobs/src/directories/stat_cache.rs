@@ -23,12 +23,12 @@ const VERSION: u8 = 1;
 /// Maximum size of a cache file in bytes. It is enough for a dataset with 5,000,000 files.
 const CACHE_MAX: usize = 1 << 30;
 
-type Entry = (Stamp, ContentId);
+type HashedFile = (Stamp, ContentId);
 
 /// The files of one directory by their relative path.
 #[derive(Clone, Default)]
 pub(super) struct StatCache {
-    entries: BTreeMap<String, Entry>,
+    entries: BTreeMap<String, HashedFile>,
 }
 
 impl StatCache {
@@ -175,8 +175,8 @@ mod tests {
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 1;
-            assert!(decode::<Entry>(&bad).is_none(), "byte {at}");
-            assert!(decode::<Entry>(&good[..at]).is_none(), "cut at {at}");
+            assert!(decode::<HashedFile>(&bad).is_none(), "byte {at}");
+            assert!(decode::<HashedFile>(&good[..at]).is_none(), "cut at {at}");
         }
     }
 
@@ -186,6 +186,6 @@ mod tests {
         cache.note_settled("src/train.py", stamp(1_700_000_000 * SECOND, 5), ContentId([0xab; 32]));
         let bytes = encode(&cache.entries);
         check("blobs.StatCache", &[Sample::new("one file", &cache.entries, bytes.clone())]);
-        attack("stat cache", &bytes, |bytes| decode::<Entry>(bytes).is_some());
+        attack("stat cache", &bytes, |bytes| decode::<HashedFile>(bytes).is_some());
     }
 }

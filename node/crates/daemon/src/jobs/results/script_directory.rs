@@ -3,15 +3,13 @@
 //! The process that copies the directory has the rights of the user, and must not get files by naming their hashes. So the
 //! node tells it which files are known, signs that list, and takes unchanged files only from there.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use blobs::{ArchivedFiles, BlobError};
-use proto::directory::WRITTEN_FILE;
 use proto::{ContentId, Manifest};
 
-use crate::jobs::attempt::layout::{attempt_dir, note_in_log, work_dir};
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::jobs::{Jobs, LocalAttempt};
 
 /// Files in the directory of the attempt. The node writes the first two.
@@ -57,10 +55,4 @@ pub(crate) fn complete(jobs: &Jobs, run: &LocalAttempt, copied: Manifest) -> Res
         );
     }
     Ok(proto::checkpoint::files::merged(&unchanged, &copied))
-}
-
-/// The paths that the script has written. All copies are new, so their times do not tell. Blocks.
-pub(crate) fn written(run: &LocalAttempt) -> BTreeSet<String> {
-    let list = job_files::read(&work_dir(&run.context.home, run).join(WRITTEN_FILE)).unwrap_or_default();
-    serde_json::from_slice(&list).unwrap_or_default()
 }

@@ -21,7 +21,6 @@ use crate::context::unix_ms;
 use crate::jobs::attempt::layout::{
     artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, start_files, track_path, work_dir,
 };
-use crate::jobs::results::script_directory;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::spawn::lock;
@@ -140,6 +139,12 @@ pub(crate) fn at_end(run: &LocalAttempt, started_unix_ms: u64, ending: &Ending) 
     Ok(())
 }
 
+/// The paths that a script by hand has written. Its files are new copies, so their times do not tell.
+fn written_by_script(run: &LocalAttempt) -> std::collections::BTreeSet<String> {
+    let list = work_dir(&run.context.home, run).join(proto::directory::WRITTEN_FILE);
+    serde_json::from_slice(&job_files::read(&list).unwrap_or_default()).unwrap_or_default()
+}
+
 fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io::Result<()> {
     let (home, storing) = (&run.context.home, &run.state);
     let mut imports = lock(&storing.imports);
@@ -176,7 +181,7 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
         run.checkpoint.is_none() && meta.is_ok_and(|meta| size().is_some_and(|size| size < meta.len()))
     };
     // Times cannot tell the files of the node from those that the job has written in its first moment.
-    let written = is_script.then(|| script_directory::written(run));
+    let written = is_script.then(|| written_by_script(run));
     let is_given = |path: &str, changed_unix_ms: u64| {
         if let Some(written) = &written {
             return !written.contains(path);
