@@ -181,7 +181,7 @@ class Colleagues(unittest.TestCase):
         )
         self.assertIn("ValueError: hf_madeUp0123", done.stderr)
         jobs = json.loads(self.call("bob", "--json", "jobs"))["jobs"]
-        self.assertEqual(len(jobs), 2)
+        self.assertEqual(len(jobs), 2, done.stderr)
         for job in jobs:
             shown = self.call("bob", "job", "show", job["id"])
             self.assertTrue(re.search(r"ValueError: \W{4}\*", shown) and "OF-A-FILE" not in shown, shown)
