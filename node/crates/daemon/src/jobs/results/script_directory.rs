@@ -3,11 +3,12 @@
 //! The process that copies the directory has the rights of the user, and must not get files by naming their hashes. So the
 //! node tells it which files are known, signs that list, and takes unchanged files only from there.
 
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
 
 use blobs::{ArchivedFiles, BlobError};
 use proto::{ContentId, Manifest};
+use rustix::fs::OFlags;
 
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::jobs::{Jobs, LocalAttempt};
@@ -16,6 +17,8 @@ use crate::jobs::{Jobs, LocalAttempt};
 pub(crate) const KNOWN_FILE: &str = ".fnode-known";
 const SIGNATURE_FILE: &str = ".fnode-known-signature";
 pub(crate) const FOUND_FILE: &str = ".fnode-found";
+/// Maximum size of that file in bytes. It is enough for more files than outputs can have.
+const FOUND_MAX: u64 = 1 << 30;
 
 /// `None` for other jobs. It is no path, so no other cache has this name.
 fn archive_name(run: &LocalAttempt) -> Option<PathBuf> {
@@ -45,8 +48,14 @@ pub(crate) fn known(jobs: &Jobs, run: &LocalAttempt) -> ArchivedFiles {
 /// Adds the unchanged files to the `copied` ones. Blocks.
 pub(crate) fn complete(jobs: &Jobs, run: &LocalAttempt, copied: Manifest) -> Result<Manifest, BlobError> {
     let Some(name) = archive_name(run) else { return Ok(copied) };
-    let found = job_files::read(&attempt_dir(&run.context.home, run.attempt).join(FOUND_FILE)).unwrap_or_default();
-    let found = ArchivedFiles::decode(&found);
+    let (path, mut bytes) = (attempt_dir(&run.context.home, run.attempt).join(FOUND_FILE), Vec::new());
+    match job_files::open(&path, OFlags::RDONLY, 0).and_then(|file| file.take(FOUND_MAX).read_to_end(&mut bytes)) {
+        // The directory was not copied, and the log says why.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => note_in_log(run, &format!("the unchanged files of the directory are not stored: {error}")),
+        Ok(_) => {}
+    }
+    let found = ArchivedFiles::decode(&bytes);
     let (unchanged, lost) = run.context.blobs.complete_archive(&name, &known(jobs, run), found, &copied)?;
     if let Some(first) = lost.first() {
         note_in_log(
