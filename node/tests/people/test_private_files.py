@@ -118,6 +118,28 @@ class PrivateFiles(unittest.TestCase):
         later = self.bob.run("submit", "--no-bundle", "--input", job, "--follow", "--", "find", "-L", ".", "-type", "f")
         self.assertRegex(later, r"^\S*/data/new.csv\n$")
 
+    def test_an_edited_file_stays_private_and_a_replaced_one_is_a_result(self):
+        self.ada.write("vision/data/settings.yaml", "key: of-ada\nruns: 1\n")
+        self.ada.write("vision/data/model", "trained by hand\n")
+        script = "sed -i s/1/2/ data/settings.yaml; echo more >>data/rows.csv; echo by a job >data/model"
+        for options in [], ["--cache"]:
+            job = self.submit(self.ada, *options, "--", "sh", "-c", script)
+            self.assertEqual(self.listed(self.bob, job), [".gitignore", "data/model", "train.sh"])
+            self.assertIn("data/settings.yaml", self.listed(self.ada, job))
+        shutil.copytree(self.project, self.bob.home / "vision")
+        hit = self.submit(self.bob, "--cache", "--", "sh", "-c", script)
+        self.assertIn(job, self.bob.run("job", "show", hit, "--json"))
+        self.bob.run("job", "get", hit, "--to", "got")
+        self.assertEqual((self.bob.home / "got/data/settings.yaml").read_text(), "key: of-ada\nruns: 2\n")
+
+    def test_a_file_that_only_jobs_have_written_stays_a_result(self):
+        for _ in range(3):
+            self.ada.run(
+                "run", "vision", "--name", "adds", "--", "sh", "-c", "echo row | tee -a data/log data/rows.csv"
+            )
+            job = self.ada.json("job", "show", "adds")["id"]
+            self.assertEqual(self.listed(self.bob, job), [".gitignore", "data/log", "train.sh"])
+
     def test_work_that_a_job_submits_keeps_its_private_files(self):
         self.ada.write("vision/src/.env", "KEY=of-ada\n")
         self.ada.write("vision/src/main.sh", "")

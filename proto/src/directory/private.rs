@@ -20,6 +20,9 @@ pub struct PrivateFiles {
     /// The permissions of files and directories, such as 0o600.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub modes: BTreeMap<String, u32>,
+    /// Those of a bundle's private files that jobs have made from nothing, in the form of `paths`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub results: BTreeSet<String>,
     /// Whose files they are. Only outputs name a user, because the job of a colleague can get them from the cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -59,7 +62,7 @@ impl PrivateFiles {
 
     #[must_use]
     pub fn contains(&self, path: &str) -> bool {
-        !self.is_empty() && directories_above(path).chain([path]).any(|part| self.paths.contains(part))
+        is_listed(&self.paths, path)
     }
 
     /// The private entries of `files`.
@@ -89,26 +92,73 @@ impl PrivateFiles {
         Self { paths, ..Self::default() }
     }
 
-    /// The private entries of `submitted` that stay private in the `outputs`. Those are the ones that the job has only
-    /// touched, and with `keeps_edited` also those for which [`may_be_edited_credential`] holds.
+    /// The private entries of `submitted` that stay private in the `outputs`: those that the job has only touched, and
+    /// those that it has edited. `is_edit` compares an entry with its output.
     #[must_use]
-    pub fn kept_in(&self, submitted: &Manifest, outputs: &Manifest, keeps_edited: bool) -> Self {
-        let mut paths = BTreeSet::new();
+    pub fn kept_in(
+        &self,
+        submitted: &Manifest,
+        outputs: &Manifest,
+        is_edit: impl Fn(&ManifestFile, &ManifestFile) -> bool,
+    ) -> KeptFiles {
+        let mut kept = KeptFiles::default();
         for file in self.entries(submitted) {
-            if let Some(output) = outputs.get(&file.path)
-                && (output.kind == file.kind || (keeps_edited && may_be_edited_credential(&file.path)))
-            {
-                paths.insert(file.path.clone());
+            let Some(output) = outputs.get(&file.path) else { continue };
+            let is_result = || is_listed(&self.results, &file.path);
+            if output.kind == file.kind {
+                kept.touched.insert(file.path.clone());
+            } else if may_be_edited_credential(&file.path) || (!is_result() && is_edit(file, output)) {
+                kept.edited.insert(file.path.clone());
             }
         }
-        Self { paths, ..Self::default() }
+        kept
     }
 }
 
-/// Whether a private file stays private when it changes, as `.env` does. Other files then count as results.
+/// The paths of the private files that a job has among its outputs.
+#[derive(Debug, Default)]
+pub struct KeptFiles {
+    touched: BTreeSet<String>,
+    edited: BTreeSet<String>,
+}
+
+impl KeptFiles {
+    /// The list for the outputs of a job of `user`.
+    ///
+    /// A colleague who gets them from the cache must get all that the job has made, and has submitted all that it has
+    /// read. So edited files then belong to the user of each job. A touched file may be unread, and stays with `user`.
+    #[must_use]
+    pub fn list(self, user: &str, is_cached: bool) -> PrivateFiles {
+        let (paths, user) = match (is_cached, self.touched.is_empty()) {
+            (false, _) => (&self.touched | &self.edited, Some(user)),
+            (true, true) => (self.edited, None),
+            (true, false) => (self.touched, Some(user)),
+        };
+        PrivateFiles { paths, user: user.map(str::to_owned), ..PrivateFiles::default() }
+    }
+}
+
+/// Whether `new` still has at least half of `old`, counted in its lines and their parts between commas.
+#[must_use]
+pub fn keeps_content(old: &[u8], new: &[u8]) -> bool {
+    let is_border = |byte: &u8| b"\n,".contains(byte);
+    let parts = BTreeSet::from_iter(new.split(is_border));
+    let (mut kept, mut all) = (0, 0);
+    for part in old.split(is_border) {
+        kept += if parts.contains(part) { part.len() } else { 0 };
+        all += part.len();
+    }
+    all > 0 && (2 * kept >= all || new.starts_with(old))
+}
+
+/// Whether a private file stays private whatever its new content is, as `.env` does.
 #[must_use]
 pub fn may_be_edited_credential(path: &str) -> bool {
     path.split('/').any(|name| name.starts_with('.') || name.ends_with(".env"))
+}
+
+fn is_listed(paths: &BTreeSet<String>, path: &str) -> bool {
+    !paths.is_empty() && directories_above(path).chain([path]).any(|part| paths.contains(part))
 }
 
 fn directories_above(path: &str) -> impl Iterator<Item = &str> {
@@ -163,6 +213,20 @@ mod tests {
         assert_eq!(Vec::from_iter(&private.paths), [".env", "data", "src/keys", "src/lib/local.py"]);
         for (path, is_private) in entries {
             assert_eq!(private.contains(path), is_private, "{path}");
+        }
+    }
+
+    #[test]
+    fn an_edit_keeps_content_and_a_new_result_does_not() {
+        for (old, new, is_kept) in [
+            ("key: made-up\nruns: 1\n", "key: made-up\nruns: 2\n", true),
+            (r#"{"key": "made-up", "runs": 1}"#, r#"{"key": "made-up", "runs": 2}"#, true),
+            ("made-up", "made-up and more", true),
+            ("step,loss\n1,0.91234\n2,0.81234\n", "step,loss\n1,0.74321\n2,0.64321\n", false),
+            ("{\n\"loss\": 0.5\n}\n", "{\n\"loss\": 0.4\n}\n", false),
+            ("", "new", false),
+        ] {
+            assert_eq!(keeps_content(old.as_bytes(), new.as_bytes()), is_kept, "{old}");
         }
     }
 

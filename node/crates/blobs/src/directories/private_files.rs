@@ -1,11 +1,14 @@
 //! Finds the private files of a directory that a user submits, and reads those of a stored manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use ignore::gitignore::Gitignore;
-use proto::directory::private::{PRIVATE_FILE, PrivateFiles, has_git_login, is_closed, is_git_config, is_usual_mode};
+use proto::directory::private::{
+    PRIVATE_FILE, PrivateFiles, has_git_login, is_closed, is_git_config, is_usual_mode, keeps_content,
+};
 use proto::model::blob::{FileKind, os_path};
 use proto::model::codec;
 use proto::results::content;
@@ -13,7 +16,11 @@ use proto::{ContentId, Manifest, ManifestFile};
 
 use crate::directories::git_ignored::{self, GitVariables};
 use crate::directories::walk::{WalkedEntry, WalkedKind};
+use crate::error::at;
 use crate::{BlobError, BlobStore};
+
+/// An edit is recognised by this many bytes at the start of a file.
+const COMPARED_BYTES: u64 = 256 << 10;
 
 /// What the disk says about the readers of a directory's files. The permissions of the directory itself and of those
 /// above it do not count, because its user has chosen to submit it. Many homes have the mode 700.
@@ -209,6 +216,27 @@ pub fn private_file_sources(files: &Manifest) -> Vec<(ContentId, u64)> {
 }
 
 impl BlobStore {
+    /// Whether the file `new` still has the content of `old`, or this cannot be found out.
+    #[must_use]
+    pub fn is_edit(&self, old: &ManifestFile, new: &ManifestFile) -> bool {
+        let compared = self.start_of(old).and_then(|old| Ok(keeps_content(&old, &self.start_of(new)?)));
+        compared.unwrap_or_else(|error| {
+            tracing::debug!(%error, path = old.path, "a changed file stays private, because it cannot be compared");
+            true
+        })
+    }
+
+    fn start_of(&self, file: &ManifestFile) -> Result<Vec<u8>, BlobError> {
+        let FileKind::File { content, size, .. } = file.kind else { return Ok(Vec::new()) };
+        if size <= COMPARED_BYTES {
+            return self.read_small(content, COMPARED_BYTES);
+        }
+        let mut bytes = Vec::new();
+        let mut start = self.open_unverified(content)?.take(COMPARED_BYTES);
+        start.read_to_end(&mut bytes).map_err(at("read", Path::new(&file.path)))?;
+        Ok(bytes)
+    }
+
     /// The list that a manifest has as [`PRIVATE_FILE`]. If that is invalid, all files are private.
     ///
     /// # Errors

@@ -1,15 +1,16 @@
 //! Keeps the record of a directory in the user's cache. It has what fetches have put there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use merge::{FetchRecord, MARKS_MAX};
+use proto::directory::private::PrivateFiles;
 use proto::model::blob::{os_path, path_text};
 use proto::model::codec;
-use proto::{ContentId, Manifest};
+use proto::{ContentId, Manifest, ManifestFile};
 
 use super::marks;
 use crate::directory::user_cache::cache_file;
@@ -63,6 +64,25 @@ fn read(file: &mut File) -> Option<FetchRecord> {
     codec::decode_body(body).ok().filter(|_| ContentId::of(body).0 == *hash)
 }
 
+/// The records of the canonical `dir` and of the directories above it, each with the path from there to `dir`.
+fn records_above(dir: &Path) -> Vec<(PathBuf, FetchRecord)> {
+    dir.ancestors().filter_map(|root| Some((dir.strip_prefix(root).ok()?.to_owned(), record_of(root)?))).collect()
+}
+
+/// Those of the `private` files of the canonical `dir` that have only what jobs have written, as [`PrivateFiles::results`].
+pub(crate) fn made_by_jobs(dir: &Path, files: &Manifest, private: &PrivateFiles) -> BTreeSet<String> {
+    let records = records_above(dir);
+    if records.is_empty() {
+        return BTreeSet::new();
+    }
+    let is_made = |file: &ManifestFile| {
+        let mut known = records.iter().filter_map(|(below, it)| it.get(&path_text(&below.join(os_path(&file.path)))));
+        known.any(|known| known.inherited == 0 && known.is(Some(&file.kind)))
+    };
+    let entries = files.files.iter().map(|file| (file.path.as_str(), private.contains(&file.path) && is_made(file)));
+    PrivateFiles::among(entries).paths
+}
+
 /// The end of the id of the last job from which a file was fetched.
 pub fn fetched_from(file: &Path) -> Option<String> {
     let file = file.canonicalize().ok()?;
@@ -78,8 +98,7 @@ pub fn fetched_from(file: &Path) -> Option<String> {
 /// What a colleague has fetched costs a look at the file, so it is found only if its path `is_asked`.
 pub(crate) fn fetched_among(dir: &Path, files: &Manifest, is_asked: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-    let records: Vec<_> =
-        dir.ancestors().filter_map(|root| Some((dir.strip_prefix(root).ok()?, record_of(root)?))).collect();
+    let records = records_above(&dir);
     let mut fetched = BTreeMap::new();
     for file in &files.files {
         let path = os_path(&file.path);

@@ -27,6 +27,7 @@ use crate::directory::checkout;
 use crate::directory::checkout::CheckoutScan;
 use crate::directory::user_cache::cache_file;
 use crate::error::ClientError;
+use crate::fetch::record::made_by_jobs;
 use crate::report::bar;
 use crate::{Client, segment};
 use api::blob::{BlobResponse, BundleResponse};
@@ -187,7 +188,8 @@ fn private_files(
     let (patterns, start) = shared::patterns(dir).map_err(ClientError::Wrong)?;
     let paths = files.files.iter().map(|file| file.path.as_str());
     let patterns = blobs::SharedPatterns::new(&patterns, start);
-    Ok(privacy.list(paths, tracked, |path| patterns.opens(path)))
+    let list = privacy.list(paths, tracked, |path| patterns.opens(path));
+    Ok(list.map(|list| PrivateFiles { results: made_by_jobs(dir, files, &list), ..list }))
 }
 
 struct Bundle {

@@ -157,12 +157,11 @@ pub(crate) fn with_private_files(run: &LocalAttempt, outputs: Manifest) -> Resul
         return Ok(outputs);
     }
     let Some((submitted, given)) = submitted_private_files(run) else { return Ok(outputs) };
-    // A colleague who gets the result from the cache must get all that the job has made.
-    let private = given.kept_in(&submitted, &outputs, run.spec.options.cache.is_none());
-    if private.is_empty() {
+    let kept = given.kept_in(&submitted, &outputs, |old, new| run.context.blobs.is_edit(old, new));
+    let list = kept.list(&run.spec.user, run.spec.options.cache.is_some());
+    if list.is_empty() {
         return Ok(outputs);
     }
-    let list = PrivateFiles { user: Some(run.spec.user.clone()), ..private };
     with_text(run, &outputs, PRIVATE_FILE, &proto::version::to_text(&list))
 }
 
