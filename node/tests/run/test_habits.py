@@ -23,6 +23,12 @@ class Anywhere:
             self.write({"main.sh": script})
             self.assertEqual((self.fnode("run", *options, "bash", "main.sh").stdout, self.read("log")), (expected,) * 2)
 
+    def test_background_work_that_is_cut_short_is_named(self):
+        done = self.fnode("run", "sh", "-c", "(sleep 1000; echo late > file) & printf early")
+        self.assertEqual(done.stdout, "early")
+        self.assertRegex(done.stderr, r"its background processes \(.*sleep\) are killed; .* wait")
+        self.assertNotIn("background", self.fnode("run", "sh", "-c", "echo late > file & wait").stderr)
+
     def test_a_program_of_the_project_on_the_path_hides_that_of_the_system(self):
         self.write({"bin/sort": "#!/bin/sh\necho mine"})
         (self.project / "bin/sort").chmod(0o755)

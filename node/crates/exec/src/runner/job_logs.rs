@@ -101,6 +101,15 @@ impl JobLogs {
         }
     }
 
+    /// Adds a line of the node behind what the job has printed.
+    pub(super) fn note(&mut self, attempt: AttemptId, text: &str) {
+        if let Some(log) = self.logs.get_mut(&attempt) {
+            log.copy(&mut self.buffer);
+            let start = if log.is_line_open { "\n" } else { "" };
+            log.add(JobStream::Errors, format!("{start}fnode: {text}\n").as_bytes());
+        }
+    }
+
     /// Completes the log of an attempt that has ended. Its last words are kept even if it is too long.
     pub(super) fn close(&mut self, attempt: AttemptId) {
         let Some(mut log) = self.logs.remove(&attempt) else { return };

@@ -1,11 +1,14 @@
 //! The processes that are left when the main one has exited. By hand they would go on, and some still have results in
 //! their pipes, as the `tee` of `exec > >(tee log)` does. So they are killed only when they have come to rest.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use job_files::processes;
 use proto::AttemptId;
 
 use super::{AttemptTable, read_table};
+use crate::process::ProcessRow;
 use crate::runner::attempt::{LeftoverWork, Phase};
 
 /// Processes rest if they have used no processor for this time. The tracer of a cached job needs half of it.
@@ -36,10 +39,25 @@ impl AttemptTable {
         let work: LeftoverWork = (tree.len(), tree.iter().map(|row| row.cpu_ticks).sum());
         let is_at_work = before != Some(work) || tree.iter().any(|row| row.is_busy);
         if tree.is_empty() || !is_at_work || now >= until || self.shutting_down {
+            // The job will count as completed, so its user must learn what was cut short.
+            if attempt.exit.is_some_and(|exit| exit.status.success())
+                && let Some(text) = describe(&tree)
+            {
+                self.logs.note(id, &text);
+            }
             return false;
         }
         self.live.entry(id).and_modify(|attempt| attempt.phase = Phase::Finishing { until, work: Some(work) });
         self.set_timer(id, Some(now + REST));
         true
     }
+}
+
+/// `None` if all have gone. Their arguments may have secrets, so it has only the names of their programs.
+fn describe(left: &[ProcessRow]) -> Option<String> {
+    let names = BTreeSet::from_iter(left.iter().filter_map(|row| Some(processes::stat(row.id.pid).ok()?.comm)));
+    let names = Vec::from_iter(names).join(", ");
+    let remedy = "to let such work finish, end the script with wait";
+    (!names.is_empty())
+        .then(|| format!("the command has ended, so its background processes ({names}) are killed; {remedy}"))
 }
