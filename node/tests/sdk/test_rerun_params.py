@@ -101,8 +101,10 @@ class Reruns(unittest.TestCase):
     def test_a_difference_is_refused_or_named(self):
         refusal = self.ada.refused("job", "rerun", self.submit(), "--params", '{"lr": 0.4}')
         self.assertIn("the parameter lr is 0.4, but the command gives it 0.2", refusal)
-        self.submit({"lr": 0.4})
-        self.assertIn("the parameter lr is 0.4, but the command gives it 0.2", self.said)
+        refusal = self.ada.refused("submit", "--no-bundle", "--params", '{"lr": 0.4}', "--", "true", "--lr", "0.2")
+        self.assertIn("the parameter lr is 0.4, but the command gives it 0.2", refusal)
+        self.submit({"lr": 0.4}, ["sh", "-c", "python3 train.py --lr $RATE"])
+        self.submit({"tags": ["a", "b"]}, ["true", "--tags", "a", "b"])
         positional = self.submit({"lr": 0.2}, ["true", "0.2"])
         for change in (["--", "true", "0.7"], ["--params", '{"lr": 0.7}']):
             self.start("job", "rerun", positional, *change)

@@ -65,7 +65,24 @@ pub(crate) fn keep_together(group: &GroupSpec, earlier: &GroupSpec, rerun: &mut 
     Ok(())
 }
 
-/// Warnings for a job that was given two values for one name. Nobody knows which one its script reads.
+/// Refuses a new job that was given two values for one name. Nobody knows which one its script reads.
+pub(crate) fn check_job(spec: &GroupSpec) -> Result<(), ErrorBody> {
+    if !matches!(spec.role, JobRole::Plain) {
+        return Ok(());
+    }
+    let params: Value = serde_json::from_str(&spec.params_json).unwrap_or_default();
+    for (name, pointer, text) in contradicted(&params, command_options(&spec.command)) {
+        let value = params.pointer(&pointer).unwrap_or(&Value::Null);
+        // Nothing shows where a list ends in a command, and the client spells a path anew for the job's directory.
+        if !value.is_array() && !value.as_str().is_some_and(|given| given.contains('/')) {
+            let hint = "give both the same value, or give the parameter another name";
+            return Err(ErrorBody::bad_input(contradiction(&name, value, &text), hint));
+        }
+    }
+    Ok(())
+}
+
+/// Names the differences that [`check_job`] lets pass, and those of steps and of repeated jobs.
 pub(crate) fn warnings(spec: &GroupSpec) -> Vec<String> {
     if !matches!(spec.role, JobRole::Plain | JobRole::Step { .. }) {
         return Vec::new();

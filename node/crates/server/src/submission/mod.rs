@@ -53,6 +53,7 @@ const NAMED_MAX: usize = 8;
 pub(crate) async fn submit(node: &NodeHandle, caller: &Caller, request: &SubmitRequest) -> ApiResult<SubmitResponse> {
     let (view, names) = view(node).await?;
     let (group, spec) = checked_spec(node, caller, request, &view, &names).await?;
+    crate::params::check_job(&spec)?;
     accept(node, group, spec, &view, &names).await
 }
 
