@@ -38,7 +38,7 @@ class Values(LoggerCase):
         for length, chosen in enumerate(["last", "min", "max"] * 2):
             curve = [*draw.choices([math.nan, math.nan, *range(6)], k=2 * length), draw.randrange(6)]
             expected[self.logged(curve, chosen)] = statistics(curve, chosen)
-        rows = {row["job"]: row for row in map(json.loads, self.ok("export", "--format", "json").splitlines())}
+        rows = {row["job"]: row for row in map(json.loads, self.ok("export", "--json").splitlines())}
         for kind in statistics([1], "last"):
             with self.subTest(kind):
                 values = {job: all[kind] for job, all in expected.items()}

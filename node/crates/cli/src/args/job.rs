@@ -219,8 +219,8 @@ pub struct ExportArgs {
 
 impl ExportArgs {
     /// The format from `--format`, or else the one that belongs to the extension of the file.
-    pub(crate) fn format(&self) -> ExportFormat {
-        self.format.unwrap_or_else(|| ExportFormat::of_file(&self.out))
+    pub(crate) fn format(&self, is_json: bool) -> ExportFormat {
+        self.format.unwrap_or_else(|| ExportFormat::of_file(&self.out, is_json))
     }
 }
 
@@ -233,8 +233,11 @@ pub(crate) enum ExportFormat {
 }
 
 impl ExportFormat {
-    /// The format that belongs to the extension of a file.
-    pub(crate) fn of_file(path: &std::path::Path) -> Self {
+    /// The format that belongs to the extension of a file. On standard output, `--json` chooses it.
+    pub(crate) fn of_file(path: &std::path::Path, is_json: bool) -> Self {
+        if is_json && path.as_os_str() == "-" {
+            return Self::Json;
+        }
         match path.extension().and_then(std::ffi::OsStr::to_str).unwrap_or_default() {
             "json" | "jsonl" | "ndjson" => Self::Json,
             "parquet" => Self::Parquet,

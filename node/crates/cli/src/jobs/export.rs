@@ -33,9 +33,12 @@ pub(crate) async fn export(mut client: Client, mut args: ExportArgs, output: Pri
     args.filter.of = args.filter.of.completed(&mut client).await?;
     let args = &args;
     let mut target = ExportTarget::open(&args.out)?;
-    let out = target.writer()?;
-    let (rows, missed) =
-        if args.series { series(&mut client, args, out).await? } else { (jobs(&mut client, args, out).await?, 0) };
+    let (out, format) = (target.writer()?, args.format(output.is_json()));
+    let (rows, missed) = if args.series {
+        series(&mut client, args, format, out).await?
+    } else {
+        (jobs(&mut client, args, format, out).await?, 0)
+    };
     target.finish(&args.out)?;
     print_exported(&args.out, rows, if args.series { "points" } else { "jobs" }, output)?;
     if missed > 0 {
@@ -140,7 +143,12 @@ impl Pages<'_> {
 }
 
 /// Writes a row for each job. Returns the number of rows.
-async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<u64, ClientError> {
+async fn jobs(
+    client: &mut Client,
+    args: &ExportArgs,
+    format: ExportFormat,
+    out: Box<dyn Write + Send>,
+) -> Result<u64, ClientError> {
     let mut spool = Spool::new(job_columns())?;
     let mut pages = Pages { filter: &args.filter, condition: args.condition.as_ref(), next: Some(String::new()) };
     loop {
@@ -160,7 +168,7 @@ async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>
             spool.push(row)?;
         }
     }
-    spool.write(args.format(), out)
+    spool.write(format, out)
 }
 
 /// Rows in a temporary file, and the columns that they have.
@@ -224,7 +232,12 @@ fn fixed_kind(name: &str) -> ColumnKind {
 }
 
 /// Writes a row for each point. Returns the number of rows, and the number of metrics that could not be read.
-async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<(u64, u64), ClientError> {
+async fn series(
+    client: &mut Client,
+    args: &ExportArgs,
+    format: ExportFormat,
+    out: Box<dyn Write + Send>,
+) -> Result<(u64, u64), ClientError> {
     let kinds = [
         ("job", ColumnKind::Text),
         ("key", ColumnKind::Text),
@@ -234,7 +247,7 @@ async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Sen
         ("text", ColumnKind::Text),
     ];
     let columns = kinds.map(|(name, kind)| SheetColumn { name: name.to_owned(), kind });
-    let mut sheet = Sheet::new(args.format(), columns.into(), out)?;
+    let mut sheet = Sheet::new(format, columns.into(), out)?;
     let mut pages = Pages { filter: &args.filter, condition: args.condition.as_ref(), next: Some(String::new()) };
     let (mut rows, mut missed) = (0, 0);
     loop {

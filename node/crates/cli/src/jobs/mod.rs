@@ -426,6 +426,9 @@ fn state_text(line: &JobLine) -> String {
     let text = match (&line.ending, &line.array) {
         (_, Some(counts)) if line.reason.is_empty() => format!("{state}: {}", counts_text(counts)),
         (_, Some(counts)) => format!("{state}: {}; {}", counts_text(counts), line.reason),
+        (Some(ending), None) if !line.reason.is_empty() && ending.text.starts_with(state) => {
+            format!("{}; {}", ending.text, line.reason)
+        }
         (Some(ending), None) if !line.reason.is_empty() => format!("{state}: {}; {}", ending.text, line.reason),
         (None, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
         (Some(ending), _) if ending.text.starts_with(state) => ending.text.clone(),

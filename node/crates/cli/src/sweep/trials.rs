@@ -109,7 +109,8 @@ pub(super) async fn export(mut client: Client, args: &SweepExportArgs, output: P
             break;
         }
     }
-    let rows = spool.write(args.format.unwrap_or_else(|| ExportFormat::of_file(&args.out)), target.writer()?)?;
+    let format = args.format.unwrap_or_else(|| ExportFormat::of_file(&args.out, output.is_json()));
+    let rows = spool.write(format, target.writer()?)?;
     target.finish(&args.out)?;
     print_exported(&args.out, rows, "trials", output).map(|()| Exit::Done)
 }
