@@ -18,6 +18,8 @@ from gate.suite import OWN_VERSION, ROOT, TARGET, Suite, Tier
 QUICK, DEFAULT, GATE, THOROUGH, PACKAGING = Tier
 HOUR_S = 3600
 NEWEST_RELEASE = "1348ae1"
+# The gate reads the data of every release back, but lets a new node join only that of the oldest and the newest.
+MORE_JOINS = "test_a_node_that_joins and not FirstRelease and not SeventhRelease"
 MLFLOW, OLD_MLFLOW = "mlflow-3.18.0", "mlflow-2.22.5"
 JUPYTER = {"FNODE_TEST_JUPYTER": python_of("jupyter")}
 LLAMA = {"PATH": kinds.path_with("llama")}
@@ -35,7 +37,12 @@ def imports(directory: str) -> dict[str, str]:
 SPECIAL = [
     Pytest("releases/test_data", tier=DEFAULT, only="test_everything"),
     Pytest("releases/test_names", tier=DEFAULT),
-    Pytest("releases/test_data releases/test_ignored_files", label="new work", only="not test_everything"),
+    Pytest(
+        "releases/test_data releases/test_ignored_files",
+        label="new work",
+        only=f"not test_everything and not ({MORE_JOINS})",
+    ),
+    Pytest("releases/test_data", tier=THOROUGH, label="joining nodes", only=MORE_JOINS),
     Pytest("releases/test_mixed", tier=THOROUGH, needs="newest-release"),
     Pytest("docs/test_pages", tier=DEFAULT, label="README and tutorial", only="test_README or tutorial"),
     Pytest("docs", "science", THOROUGH, needs=MLFLOW, wants="minio", variables=imports(MLFLOW), runs_alone=True),
@@ -79,7 +86,7 @@ SPECIAL = [
         needs="apptainer",
         variables={"APPTAINER_BIN": f"{TARGET}/apptainer/bin"},
     ),
-    Pytest("frameworks/with_frameworks::Jax", "jax"),
+    Pytest("frameworks/with_frameworks::Jax", "jax", THOROUGH),
     Pytest("frameworks/with_frameworks::Torch", "training", THOROUGH),
     Pytest("loggers/with_tensorboard", "science"),
     Pytest("loggers/with_wandb", "training", THOROUGH, needs="loggers", variables=imports("loggers")),
@@ -144,7 +151,9 @@ REPEATED = [
     ),
     Pytest("package/test_cache_cases", "training", THOROUGH, variables={"FNODE_TEST_CASES": "torch"}),
     Pytest("sessions/test_commands", label="no namespaces", variables=NO_NAMESPACES),
-    Pytest("training/test_checkpoints training/test_files", label="no namespaces", variables=NO_NAMESPACES),
+    Pytest(
+        "training/test_checkpoints training/test_files", tier=THOROUGH, label="no namespaces", variables=NO_NAMESPACES
+    ),
     Pytest("run/test_run run/test_steps", tier=THOROUGH, label="no namespaces", variables=NO_NAMESPACES),
     Pytest("sweeps/test_sweeps", tier=THOROUGH, label="no namespaces", variables=NO_NAMESPACES),
     Pytest("services/test_services", tier=THOROUGH, label="no namespaces", variables=NO_NAMESPACES),

@@ -272,7 +272,6 @@ class Jobs(CommandCase):
 
 @pytest.mark.thorough
 class PipelinesAndSweeps(CommandCase):
-    @pytest.mark.gate
     def test_only_the_steps_run_that_a_change_reaches(self):
         steps = {
             "prepare": {"command": "python3 work.py constant", "files": ["work.py", "prepare.cfg"]},

@@ -9,6 +9,7 @@ import random
 import unittest
 from pathlib import Path
 
+import pytest
 from node.tests.cache import file_calls
 from node.tests.cache.colleagues import Lab, Person
 
@@ -64,5 +65,6 @@ class Differential(unittest.TestCase):
     def test_colleagues_get_what_they_would_compute(self):
         self.compare(int(os.environ.get("FNODE_TEST_SEED", "1")))
 
+    @pytest.mark.thorough
     def test_also_if_the_kernel_does_not_name_the_process(self):
         self.compare(int(os.environ.get("FNODE_TEST_SEED", "1")) + 1000, WITHOUT_FANOTIFY="1")

@@ -126,6 +126,7 @@ class Surroundings(ColleaguesCase):
             "program": ("tool", lambda who, value: who.put_program(value)),
         }
 
+    @pytest.mark.thorough
     def test_each_input_is_shared_while_it_is_equal_and_noticed_when_it_differs(self):
         for name, (line, change) in self.inputs().items():
             with self.subTest(name):
@@ -158,6 +159,7 @@ class Surroundings(ColleaguesCase):
             os.utime(old, (1.2e9, 1.2e9))
             self.assertNotEqual(self.compare(self.ada, script).stdout, first, script)
 
+    @pytest.mark.thorough
     def test_random_programs_of_two_people(self):
         first = int(os.environ.get("FNODE_TEST_SEED", 1))
         count = int(os.environ.get("FNODE_TEST_PROGRAMS", 20 if tiers.IS_THOROUGH else 2))

@@ -5,6 +5,7 @@ import threading
 import unittest
 from importlib.util import find_spec
 
+import pytest
 from node.tests.cache.colleagues import ROOT, Lab, Person, until
 
 from testing.chat_server import COMMAND
@@ -137,6 +138,7 @@ class Network(unittest.TestCase):
         until(lambda: self.lab.json("bob", "service", "list")["services"], "both nodes know the service")
         until(lambda: shares() == {(version, 100)}, "both nodes know the revision")
 
+    @pytest.mark.thorough
     def test_a_service_counts_by_its_revision_on_every_node(self):
         ada, bob = Person(self.lab, "ada"), Person(self.lab, "bob")
         code = SERVICES + "".join(f"import {name}{it}" for name, it in SERVICE_CLIENTS.items() if find_spec(name))
@@ -164,6 +166,7 @@ class Network(unittest.TestCase):
         entries = [path.read_bytes() for path in self.lab.home("ada").glob("cache/values/*/*")]
         self.assertEqual({b"sesame" in entry for entry in entries}, {False})
 
+    @pytest.mark.thorough
     @unittest.skipUnless(find_spec("huggingface_hub"), "it needs huggingface_hub")
     def test_the_hub_counts_by_commit_also_beside_the_model_of_a_job(self):
         hub = self.start_hub()

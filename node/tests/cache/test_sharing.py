@@ -4,6 +4,7 @@ import json
 import os
 import unittest
 
+import pytest
 from node.tests.cache.colleagues import ROOT, Lab, Person
 
 # With this beginning, each call counts as slow.
@@ -111,6 +112,7 @@ class Sharing(unittest.TestCase):
         self.assertIn("it sends a request to the node", ada.run("main.py", "own").stdout)
         self.assertEqual(ada.run("main.py", "foundations-part").stdout, "")
 
+    @pytest.mark.thorough
     def test_a_large_result_is_awaited_for_longer_than_the_timeout(self):
         code = "import os\nprint(hash(tuple(foundations.cache(lambda: os.urandom(12 << 20))()[-99:])))"
         ada, bob = self.start(f"explanations.daemon.RESPONSE_TIMEOUT_S = 5\n{code}", network=True)

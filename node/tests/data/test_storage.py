@@ -12,6 +12,7 @@ import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from node.tests.data.labs import DataCase
 from node.tests.training.nodes import PATIENCE_S
 from testing.lab import until
@@ -365,6 +366,7 @@ class Damage(StorageCase):
             self.assertIn("the clean-up is paused", self.refused("gc"))
             self.assertEqual(self.holders(600_001), ["a"])
 
+    @pytest.mark.thorough
     def test_the_monthly_check_goes_on_where_a_restart_has_stopped_it(self):
         self.start("a")
         self.run_job("for size in $(seq 100001 100008); do head -c $size /dev/urandom > f$size; done")

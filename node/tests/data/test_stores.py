@@ -2,6 +2,7 @@
 
 import base64
 
+import pytest
 from node.tests.data.bucket import Bucket, error
 from node.tests.data.labs import DataCase
 
@@ -32,6 +33,7 @@ class Stores(DataCase):
         self.ok("restore", PLACE, "--dataset", "rows", "--to", to, *options)
         self.assertTrue((self.project / to / "rows.txt").read_text() == self.rows)
 
+    @pytest.mark.thorough
     def test_every_kind_of_request_outlasts_a_busy_store(self):
         self.start_with_rows(900_000)
         self.bucket.fault = lambda request: ["drop", BUSY, BUSY, None][min(request.earlier, 3)]

@@ -86,6 +86,7 @@ class Environments(ActiveCase):
             cause = r"no index has mine from .*\.whl, your edit \S+ of tinya/__init__.py, loose.py"
             self.assert_not_started(self.python(SHOW, *options), cause)
 
+    @pytest.mark.thorough
     def test_a_package_that_setup_py_has_linked_is_built_from_the_project(self):
         self.start_lab()
         backend = BACKEND.format(name="lab", value="7", needs="")
@@ -164,6 +165,7 @@ class Environments(ActiveCase):
 
 
 class Lists(ActiveCase):
+    @pytest.mark.thorough
     def test_an_unpinned_requirement_gets_the_active_version_unless_the_list_forbids_it(self):
         self.start_lab()
         self.make(self.private, "tinya==1.0")
@@ -173,6 +175,7 @@ class Lists(ActiveCase):
         self.write({"requirements.txt": "tinya>1\n"})
         self.assertIn("got 2.0", self.python(SHOW))
 
+    @pytest.mark.thorough
     def test_the_nearest_list_counts_with_paths_from_its_directory(self):
         self.start_lab()
         wheel = self.index / "main/tinya/tinya-1.0-py3-none-any.whl"

@@ -101,7 +101,6 @@ class GpuFit(GpuCase):
             (self.lab.shared / f"go{index}").touch()
         until(lambda: self.job(large)["state"] == "completed")
 
-    @pytest.mark.gate
     def test_a_compiled_package_is_copied_only_to_the_same_generation(self):
         self.check_copies(has_uv=True)
 

@@ -46,7 +46,6 @@ class LikePip(ProjectCase):
                 with self.subTest(text=text, node=node):
                     self.assertIn(f"got {expected}", self.value(module, "--node", node))
 
-    @pytest.mark.gate
     def test_pip_takes_over_where_uv_fails_or_ignores_the_python(self):
         self.start("a", "uv")
         self.add_wheel("main", "tinya", "2.0", headers="Requires-Python: <3.8\n")

@@ -81,7 +81,6 @@ class Mixed(ProjectCase):
         (wheel,) = (self.index / "main/tinya").iterdir()
         wheel.rename(wheel.with_name(f"tinya-1.0-cp{OWN.replace('.', '')}-none-any.whl"))
 
-    @pytest.mark.gate
     def test_a_moved_job_keeps_its_versions(self):
         self.start_with("b")
         self.start_with("a")
@@ -200,7 +199,6 @@ class Mixed(ProjectCase):
         self.fnode("stop", busy)
         self.assertIn(f"with {OWN}", self.log(job))
 
-    @pytest.mark.gate
     def test_a_follower_gets_the_whole_output_and_the_end_of_a_job_that_was_passed_on(self):
         self.start_unequal()
         self.leave_wheel_for_own_python()

@@ -112,7 +112,6 @@ class Wishes(ProjectCase):
         ):
             self.assertIn("got 1.0", self.lab.run("a", "exec", job, "--", *shell, input=run + "\n"), shell)
 
-    @pytest.mark.gate
     def test_a_rerun_gets_the_first_versions_or_does_not_start(self):
         self.start("a", "uv")
         self.write({"requirements.txt": "tinya\n"})

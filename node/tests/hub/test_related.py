@@ -3,6 +3,7 @@
 import json
 from unittest import mock
 
+import pytest
 from node.tests.hub.stand_in import LOAD, HubCase
 
 VARIANTS = """
@@ -28,6 +29,7 @@ class Related(HubCase):
         words = *options, "--", "python3", "-Ic", LOAD, self.repository
         return self.bob.run("submit", "--no-bundle", "--follow", *words).split()[-2:]
 
+    @pytest.mark.thorough
     def test_an_adapter_brings_its_base_unless_the_job_has_another_revision(self):
         adapter = self.adapter(base_model_name_or_path=self.repository, revision=self.loaded[0])
         newer = self.push()

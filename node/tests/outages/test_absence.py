@@ -1,9 +1,11 @@
 """A machine that was away harms nobody when it returns."""
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 
 
 class Absence(OutageCase):
+    @pytest.mark.thorough
     def test_a_machine_that_booted_without_a_network_ends_nothing(self):
         self.start(lost_after="1s")
         self.train_on_b(once=["--on-lost", "fail"])
@@ -44,6 +46,7 @@ class Absence(OutageCase):
         self.lab.run("a", "node", "remove", "b", "--yes", "--force")
         until(lambda: self.job("once")["state"] == "failed")
 
+    @pytest.mark.thorough
     def test_a_tick_that_fails_on_one_side_goes_on_on_the_other(self):
         self.start("ab", lost_after="1s")
         script = '[ "$FNODE_NODE" = b ] && sleep 9999; exit 3'

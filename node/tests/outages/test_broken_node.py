@@ -1,5 +1,6 @@
 """A node that fails jobs which succeed elsewhere is set aside across submissions and steps."""
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 from testing import tiers
 
@@ -8,6 +9,7 @@ class BrokenNode(OutageCase):
     def aside(self, asked="a"):
         return [node["name"] for node in self.lab.json(asked, "status")["nodes"] if node.get("set_aside")]
 
+    @pytest.mark.thorough
     def test_it_fails_at_most_three_of_twelve_jobs_and_twelve_steps(self):
         self.start(network=False)
         ada = self.lab.colleague("ada", "a")

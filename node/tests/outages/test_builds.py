@@ -3,6 +3,7 @@
 import pathlib
 import subprocess
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 
 # A package that needs no index. It notes what its build has seen.
@@ -40,6 +41,7 @@ class Builds(OutageCase):
         self.ada.call("wait", job)
         return self.ada.run("logs", job)
 
+    @pytest.mark.thorough
     def test_it_has_the_highest_score_and_the_cpus_of_its_job(self):
         self.assertIn("seen 1000 2 2", self.build("--cpus", "2"))
         self.assertIn("seen 1000 2 2", self.build("--cpus", "1"), "other CPUs need no other environment")

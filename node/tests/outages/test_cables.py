@@ -2,6 +2,7 @@
 
 import subprocess
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 from testing import tiers
 
@@ -32,6 +33,7 @@ class ShortOutages(OutageCase):
 
 
 class LongOutages(OutageCase):
+    @pytest.mark.thorough
     def test_the_original_survives_its_copies_with_its_checkpoint_log_and_outputs(self):
         self.start()
         names = "resumed", "finished", "fragile"

@@ -4,6 +4,7 @@ import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 
 JOB = ("--no-bundle", "--project", "p", "--cpus", "0.1", "--wait")
@@ -104,6 +105,7 @@ class Clocks(OutageCase):
         self.restart("a")
         until(lambda: time.strftime("%Y", time.gmtime()) in years())
 
+    @pytest.mark.thorough
     def test_a_clock_that_is_ahead_of_the_majority_neither_stops_nor_starts_a_schedule(self):
         self.start("abc", network=False)
         self.restart("b", "+800d")

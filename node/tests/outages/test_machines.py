@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 
 
@@ -16,6 +17,7 @@ class Machines(OutageCase):
         self.assertEqual(self.job(array)["array"]["completed"], 60)
         self.assertIn("set aside b, because the jobs fail there", self.job(array)["reason"])
 
+    @pytest.mark.thorough
     def test_a_copy_that_was_frozen_loses_to_one_that_went_on(self):
         self.start()
         self.train_on_b(train=["--lost-after", "1s"])
@@ -138,6 +140,7 @@ class Machines(OutageCase):
         self.assertIn("goes on writing although the disk of b is full", self.job("flood")["ending"]["text"])
         until(lambda: (disk / "store/reserve").stat().st_size > 32 << 20, "the reserve is filled again")
 
+    @pytest.mark.thorough
     def test_a_flood_is_stopped_on_a_node_that_is_asked_all_the_time(self):
         disk = self.small_disk()
         self.submit("flood", "--node", "b", script='while :; do cat /dev/zero >> "$TMPDIR/flood"; done 2>/dev/null')
@@ -173,6 +176,7 @@ class Machines(OutageCase):
         self.lab.run("a", "wait", self.submit("array", "--array", "1-30", script="true"))
         until(lambda: self.lab.alive("a") == ["a"])
 
+    @pytest.mark.thorough
     def test_the_status_names_a_lack_of_inodes(self):
         disk = self.small_disk("nr_inodes=3000")
         for number in range(os.statvfs(disk).f_favail - 20):

@@ -1,5 +1,6 @@
 """Both sides of a partition take the same names and numbers."""
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 
 
@@ -48,6 +49,7 @@ class Names(OutageCase):
         self.assertRegex(label, r"v1-\w{4}")
         self.assertEqual(bob.json("workspace", "show", "notes")["request"]["inputs"][0]["reference"], f"data@{label}")
 
+    @pytest.mark.thorough
     def test_a_job_gets_its_own_version_by_the_label_that_it_was_told(self):
         self.start("ab")
         script = f"""until [ -e "$1/add" ]; do sleep 0.2; done; echo own > w
@@ -68,6 +70,7 @@ class Names(OutageCase):
         self.lab.run("b", "wait", job)
         self.assertEqual((self.lab.shared / "got/w").read_text(), "own\n")
 
+    @pytest.mark.thorough
     def test_a_copy_that_is_still_running_on_its_return_takes_no_alias(self):
         self.start(lost_after="5s")
         script = """until [ -e "$1/go-$FNODE_NODE" ]; do sleep 0.2; done; echo $FNODE_NODE > w

@@ -6,6 +6,7 @@ import resource
 import subprocess
 import sys
 
+import pytest
 from node.tests.outages.outage_case import OutageCase, until
 
 
@@ -58,6 +59,7 @@ class SickNode(OutageCase):
             self.skipTest("it needs the right to limit the processes of a control group")
         self.assert_no_job_fails()
 
+    @pytest.mark.thorough
     def test_its_runner_lacks_open_files(self):
         self.limit_open_files(self.runner())
         self.assertGreater(self.assert_no_job_fails(), 0)

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import zipfile
 
+import pytest
 from node.tests.run import desk_case
 
 
@@ -19,6 +20,7 @@ class Packages(desk_case.DeskCase):
             wheel.writestr(f"{info}/RECORD", "")
         return f"./{name}-{version}-py3-none-any.whl"
 
+    @pytest.mark.thorough
     def test_pip_installs_and_upgrades_for_one_job(self):
         self.write({"requirements.txt": self.wheel("first", 1)})
         new = f"{self.wheel('first', 2)} {self.wheel('second', 1)}"
@@ -32,6 +34,7 @@ class Packages(desk_case.DeskCase):
         self.write({"requirements.txt": self.wheel("near", 1), "app/requirements.txt": "." + self.wheel("near", 2)})
         self.assertEqual(self.sh("near", "..", cwd="app").stdout, "near 2\n")
 
+    @pytest.mark.thorough
     def test_a_failed_build_names_the_way_without_one(self):
         self.write({"requirements.txt": "./absent-1-py3-none-any.whl"})
         done = self.lab.call("desk", "run", "--", "python3", "-V", cwd=self.project)

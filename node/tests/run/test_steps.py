@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import tempfile
 
+import pytest
 from node.tests.run import desk_case
 from node.tests.run.desk_case import ROOT, tree
 from testing.tiers import IS_THOROUGH
@@ -99,6 +100,7 @@ class Steps(desk_case.DeskCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         return {name for name in steps if f"Running stage '{name}'" in done.stdout}
 
+    @pytest.mark.thorough
     def test_each_item_has_its_own_chain(self):
         items, steps = list("abcdefghi"), {}
         self.write({f"0/{item}": item for item in items})
@@ -155,6 +157,7 @@ class Steps(desk_case.DeskCase):
         self.pipeline({"fit": {"sweep": "grid.yaml"}, "table": table, "parts": parts})
         self.assertEqual([self.read("parts/1"), self.read("parts/2")], ["456456"] * 2)
 
+    @pytest.mark.thorough
     def test_the_shapes_of_public_pipelines_run_with_unchanged_commands(self):
         """After iterative/example-get-started and its -experiments, BlueBrain/Search, and mikropml-snakemake-workflow."""
 

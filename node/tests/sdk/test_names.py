@@ -3,6 +3,7 @@
 import json
 import unittest
 
+import pytest
 from node.tests.sdk import cases  # noqa: F401
 from testing.lab import Lab, until
 
@@ -151,6 +152,7 @@ class Names(unittest.TestCase):
             followers = [self.after("etl"), self.after("etl:all_failed")]
             self.assertEqual([self.ada.call("wait", job).returncode for job in followers], expected)
 
+    @pytest.mark.thorough
     def test_the_verbs_of_a_laptop_take_every_kind(self):
         self.lab.run("a", "user", "add", "ada")
         made = self.lab.call("a", "token", "create", "laptop", "--user", "ada")

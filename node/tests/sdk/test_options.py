@@ -9,6 +9,7 @@ import shlex
 import subprocess
 import unittest
 
+import pytest
 from node.tests.sdk import cases  # noqa: F401
 from testing.lab import Lab, until
 
@@ -247,6 +248,7 @@ class Options(unittest.TestCase):
             self.check(job, words)
             self.check(self.json(*shlex.split(self.show(job)["submit_command"])[1:])["id"], words)
 
+    @pytest.mark.thorough
     def test_retries_of_pipelines(self):
         def retry(pipeline, *words):
             words = [word for word in words if word != "."]
@@ -255,6 +257,7 @@ class Options(unittest.TestCase):
         sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env files writes git")
         self.check_changes(sets, lambda words: self.pipeline(words)["id"], retry, "after", ["--fresh"])
 
+    @pytest.mark.thorough
     def test_schedules(self):
         def add(words):
             return self.json("schedule", "add", "@yearly", "--name", self.new_name(), *words, "--", *COMMAND)["name"]
@@ -272,6 +275,7 @@ class Options(unittest.TestCase):
     LASTING = """name nodes processes engine shared-directory separate-directories hang-timeout preemptible outside interruptible pool array after timeout signal lost-after
         retries on-lost checkpoint no-outputs no-capture archive warm input cache cache-ttl no-trace files metrics writes chdir git resume-args"""
 
+    @pytest.mark.thorough
     def test_services(self):
         def start(words):
             name = self.new_name()
@@ -297,6 +301,7 @@ class Options(unittest.TestCase):
         # Its --model says what it serves.
         self.check_changes(self.without(self.LASTING + " project model"), start, update, own)
 
+    @pytest.mark.thorough
     def test_workspaces(self):
         def start(name, *words):
             return self.json("workspace", "start", name, "--no-wait", "--print", *words)["job"]
