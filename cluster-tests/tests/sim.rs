@@ -218,7 +218,8 @@ fn every_invariant_holds_while_users_compete() {
 #[test]
 fn every_invariant_holds_for_jobs_on_several_nodes() {
     let mut coverage = Coverage::default();
-    for seed in 0..(seeds().end / 5).max(12) {
+    // Seed 3 alone takes minutes, and no seed below 13 loses a node of a round.
+    for seed in if seeds().end == ALL_SEEDS { 0..100 } else { 4..20 } {
         match run(&Plan::rounds(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
