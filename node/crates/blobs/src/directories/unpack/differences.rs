@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -18,35 +17,18 @@ const DIRECTORIES_PER_THREAD: usize = 32;
 
 /// The paths below `root` that may differ from the `files` with these `stamps`. Unlike a watch, it reports no reads.
 pub(super) fn differences(root: &Path, files: &Manifest, stamps: &StatCache) -> TouchedPaths {
-    search(root, files, stamps, false)
-}
-
-/// Like [`differences`], and also all folders, and the files that have a writer, a second name or another mode.
-pub(super) fn left_by_job(root: &Path, files: &Manifest, stamps: &StatCache) -> TouchedPaths {
-    search(root, files, stamps, true)
-}
-
-fn search(root: &Path, files: &Manifest, stamps: &StatCache, may_be_in_use: bool) -> TouchedPaths {
     let opened = JobDirectory::open(root).ok().filter(|_| job_files::times_show_writes(root));
     let Some(root) = opened else { return TouchedPaths::everything() };
     let folders = entries_by_folder(files);
-    let is_unused = |path: &str, meta: &Metadata| {
-        let is_executable = matches!(files.get(path).map(|it| &it.kind), Some(FileKind::File { executable: true, .. }));
-        meta.mode() & 0o7777 == if is_executable { 0o755 } else { 0o644 }
-            && meta.nlink() == 1
-            && root.read(&os_path(path)).is_ok_and(|file| job_files::is_open_for_writing(&file) == Some(false))
-    };
     let compare = |&(&folder, expected): &(&&str, &BTreeSet<&str>)| {
         let Ok(entries) = root.entries(&os_path(folder)) else { return vec![(folder.to_owned(), Touch::Replaced)] };
         let (mut touched, mut missing) = (Vec::new(), expected.clone());
         for (name, meta) in entries {
             let path = joined(folder, &path_text(Path::new(&name)));
             match (missing.remove(path.as_str()), meta) {
-                (true, Ok(meta)) if meta.is_file() && stamps.stamp(&path) == Some(&Stamp::of(&meta)) => {
-                    touched.extend((may_be_in_use && !is_unused(&path, &meta)).then_some((path, Touch::Replaced)));
-                }
+                (true, Ok(meta)) if meta.is_file() && stamps.stamp(&path) == Some(&Stamp::of(&meta)) => {}
                 (true, Ok(meta)) if meta.is_dir() && folders.contains_key(path.as_str()) => {
-                    touched.extend((may_be_in_use || meta.mode() & 0o7777 != 0o755).then_some((path, Touch::Used)));
+                    touched.extend((meta.mode() & 0o7777 != 0o755).then_some((path, Touch::Used)));
                 }
                 _ => touched.push((path, Touch::Replaced)),
             }

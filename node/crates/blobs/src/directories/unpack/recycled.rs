@@ -14,7 +14,7 @@ use proto::{Manifest, ManifestFile};
 use rustix::fs::OFlags;
 
 use super::Modes;
-use super::differences::{differences, left_by_job};
+use super::differences::differences;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::times::{JobTimes, time};
 use crate::directories::watch::{TouchedPaths, TreeWatch, Watches, joined, parent};
@@ -55,7 +55,7 @@ impl JobTree {
             // The old watches make room for the new ones.
             drop(self.watch.take());
             self.watch = watches.begin(root, self.files.files.len()).map(Arc::new);
-            if self.watch.is_some() { TouchedPaths::everything() } else { left_by_job(root, &self.files, &self.stamps) }
+            TouchedPaths::everything()
         });
         self.restore_paths(root, model, &touched)
     }
