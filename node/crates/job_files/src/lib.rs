@@ -8,6 +8,7 @@ mod remote;
 mod remove;
 mod rewrites;
 mod stamp;
+mod threads;
 mod trust;
 mod writers;
 
@@ -29,6 +30,7 @@ pub use remote::{caches_attributes, refresh_attributes};
 pub use remove::{remove_or_log, remove_tree};
 pub use rewrites::RewriteWatch;
 pub use stamp::{Stamp, now_ns, set_modified_ns};
+pub use threads::{in_parallel, in_threads};
 pub use trust::times_show_writes;
 pub use writers::{WaysIn, is_appended, is_open_for_writing};
 

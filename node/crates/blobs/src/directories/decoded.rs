@@ -1,5 +1,6 @@
 //! Keeps manifests in their decoded form: the last long one, and those from which the directories of jobs were made.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -73,10 +74,16 @@ impl BlobStore {
             return Ok(Some(Manifest::clone(&manifest)));
         }
         let Ok(manifest) = codec::decode::<Manifest>(&bytes) else { return Ok(None) };
-        if (FILES_MIN..=FILES_MAX).contains(&manifest.files.len()) {
-            *lock(&self.directories.manifest) = Some((id, Arc::new(manifest.clone())));
-        }
+        self.keep_decoded(id, Cow::Borrowed(&manifest));
         Ok(Some(manifest))
+    }
+
+    /// Saves the next [`Self::read_manifest`] of `id` the decoding, if the manifest is long.
+    pub fn keep_decoded(&self, id: ContentId, manifest: Cow<'_, Manifest>) {
+        if (FILES_MIN..=FILES_MAX).contains(&manifest.files.len()) {
+            let kept = Arc::new(manifest.into_owned());
+            *lock(&self.directories.manifest) = Some((id, kept));
+        }
     }
 
     /// The contents of `files` that are not stored. The others count as used now. Those that the last long manifest has at
@@ -99,8 +106,8 @@ impl BlobStore {
         missing
     }
 
-    /// Frees the memory of the last manifest.
+    /// Frees the memory of the last manifest, unless it still saves [`Self::renew_all`] its work.
     pub fn forget_manifest(&self) {
-        lock(&self.directories.manifest).take();
+        lock(&self.directories.manifest).take_if(|(id, _)| !self.is_whole(*id));
     }
 }

@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use proto::directory::times::{TIMES_FILE, without_times};
 use proto::model::blob::{FileKind, os_path};
+use proto::results::content;
 use proto::{ContentId, Manifest, ManifestFile};
 use rustix::fs::OFlags;
 
 use crate::BlobStore;
 use crate::error::{BlobError, UnpackError, at};
 use crate::store::MODE_DURABLE;
+use crate::store::packs::runs::RUN_BLOBS;
 use crate::store::verified::hash_of;
 use crate::threads::{in_parallel, lock};
 use job_files::{Stamp, now_ns};
@@ -65,8 +67,8 @@ impl BlobStore {
         if !verified.is_some_and(|since| is_intact(&root, files, since)) {
             files.check()?;
             // A new link sets the change time.
-            let known = files.contents().filter_map(|(id, _)| Some((id, self.verified_stamp(id)?))).collect();
-            self.build(&root, files)?;
+            let mut known = files.contents().filter_map(|(id, _)| Some((id, self.verified_stamp(id)?))).collect();
+            self.build(&root, files, &mut known)?;
             std::thread::sleep(TICK + TICK / 4);
             started = now_ns() - TICK_NS;
             if let Err(error) = self.verify_linked(&root, files, &known) {
@@ -79,7 +81,8 @@ impl BlobStore {
     }
 
     /// Makes the directory, or mends it. Entries that are right stay, because running jobs may have it mounted.
-    fn build(&self, root: &Path, files: &Manifest) -> Result<(), UnpackError> {
+    /// Adds the files to `known` that it has written from verified bytes.
+    fn build(&self, root: &Path, files: &Manifest, known: &mut BTreeMap<ContentId, Stamp>) -> Result<(), UnpackError> {
         let (all, is_new) = (directories(files), !root.exists());
         for dir in &all {
             let place = root.join(os_path(dir));
@@ -106,9 +109,34 @@ impl BlobStore {
         }
         let is_missing = |file: &&ManifestFile| is_new || root.join(os_path(&file.path)).symlink_metadata().is_err();
         let missing = Vec::from_iter(files.files.iter().filter(is_missing));
-        in_parallel(&missing, LINKS_PER_THREAD, |file| self.link_file(root, file), |_, linked| linked)?;
+        let groups = Vec::from_iter(missing.chunks(RUN_BLOBS));
+        let link = |group: &&[&ManifestFile]| self.link_group(root, group, is_new);
+        in_parallel(&groups, LINKS_PER_THREAD / RUN_BLOBS, link, |_, written| written.map(|it| known.extend(it)))?;
         self.separate_times(root, files);
         Ok(())
+    }
+
+    /// In a directory that `is_new`, no job can see a file before it is complete. So a packed blob without a file of its own
+    /// is written at its place there, which needs half of the calls. Returns the stamps of such files.
+    fn link_group(
+        &self,
+        root: &Path,
+        group: &[&ManifestFile],
+        is_new: bool,
+    ) -> Result<Vec<(ContentId, Stamp)>, UnpackError> {
+        let is_only_packed = |id: &ContentId| is_new && self.is_packed(*id) && !self.blob_path(*id).exists();
+        let packed = self.inner.packs.read_runs(group.iter().copied().filter_map(content).filter(is_only_packed));
+        let mut written = Vec::new();
+        for &file in group {
+            let is_new_content = |id: &ContentId| written.iter().all(|(other, _)| other != id);
+            match content(file).filter(is_new_content).and_then(|id| Some((id, packed.get(id)?))) {
+                Some((id, bytes)) => {
+                    written.push((id, self.write_own_file(id, bytes, &root.join(os_path(&file.path)))?));
+                }
+                None => self.link_file(root, file)?,
+            }
+        }
+        Ok(written)
     }
 
     /// A blob in a pack gets an intact file, which linked directories and programs that map it share.

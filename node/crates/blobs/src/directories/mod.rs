@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod archived_files;
 pub(crate) mod data;
 pub(crate) mod decoded;
+pub(crate) mod folders;
 pub(crate) mod git_ignored;
 pub(crate) mod ignore_files;
 pub mod laptop;

@@ -148,9 +148,11 @@ impl BlobStore {
             if files.files.len() <= OF_JOB_MAX { files.files.iter().collect() } else { touched.among(&files) };
         wanted.retain(|file| matches!(file.kind, FileKind::File { .. }));
         if wanted.len() > OF_JOB_MAX {
-            let folder_size =
-                |file: &&ManifestFile| file.path.split_once('/').map_or(0, |(top, _)| files.below(top).len());
-            wanted.sort_by_cached_key(folder_size);
+            let mut sizes = HashMap::new();
+            wanted.sort_by_cached_key(|&file| {
+                let size_of = |(top, _)| *sizes.entry(top).or_insert_with(|| files.below(top).len());
+                file.path.split_once('/').map_or(0, size_of)
+            });
         }
         let all = self.directories.reads.clone();
         let mut queue = lock(&all.0);
@@ -174,11 +176,11 @@ impl BlobStore {
     #[must_use]
     pub fn used_files(&self, watch: &ReadWatch) -> Vec<bool> {
         let files = &watch.files;
-        let mut is_used = Vec::from_iter(files.files.iter().map(|file| matches!(file.kind, FileKind::Link(_))));
-        for at in self.touched_paths(&watch.dir).among(files).into_iter().filter_map(|file| position(files, &file.path))
-        {
-            is_used[at] = true;
-        }
+        // They are in the order of the files.
+        let mut touched = self.touched_paths(&watch.dir).among(files).into_iter().peekable();
+        let mut is_used = Vec::from_iter(files.files.iter().map(|file| {
+            touched.next_if(|other| other.path == file.path).is_some() || matches!(file.kind, FileKind::Link(_))
+        }));
         let mut queue = lock(&watch.all.0);
         queue.read_events();
         let first_use = |(path, id): (&String, &i32)| Some((position(files, path)?, queue.uses.get(id).copied()));

@@ -79,6 +79,11 @@ impl StatCache {
         self.entries.get(path).map(|(stamp, _)| stamp)
     }
 
+    /// All recorded stats, sorted by path.
+    pub(super) fn stamps(&self) -> impl Iterator<Item = (&str, &Stamp)> {
+        self.entries.iter().map(|(path, (stamp, _))| (path.as_str(), stamp))
+    }
+
     /// Records a file whose stat was read at `taken_ns` or later. Does nothing if the file is too new.
     pub(super) fn note(&mut self, path: &str, stamp: Stamp, id: ContentId, taken_ns: i64) {
         if !stamp.is_racy(taken_ns) {

@@ -2,22 +2,17 @@
 //! handle unsupported entries differently, so these are passed to the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, Metadata};
+use std::ffi::OsString;
+use std::fs::Metadata;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt, MetadataExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
 
-use ignore::gitignore::Gitignore;
-use ignore::{DirEntry, WalkBuilder};
-use proto::directory::{FETCHED_MARK, INPUTS_FILE, is_metadata_file};
+use proto::directory::{FETCHED_MARK, is_metadata_file};
 use proto::model::blob::{os_path, path_text};
 
+use crate::directories::folders::{FolderListing, FolderReader, PendingFolder};
 use crate::directories::ignore_files;
-use crate::directories::linked::is_linked_directory;
-use crate::directories::manifests::VERSION_FILES_MAX;
 use crate::directories::watch::TouchedPaths;
 use crate::error::PackError;
 use crate::threads::in_parallel;
@@ -48,8 +43,8 @@ pub const VENV_MARK: &str = "pyvenv.cfg";
 const TOOL_CACHES: [&str; 2] = [".mypy_cache", ".pytest_cache"];
 /// Directories with longer paths are not visited. This is Linux's `PATH_MAX`, and programs cannot open longer paths.
 const PATH_LEN_MAX: usize = 4_096;
-/// Minimum number of files for each thread that looks at them.
-const STATS_PER_THREAD: usize = 512;
+/// Minimum number of folders for each thread that lists them.
+const FOLDERS_PER_THREAD: usize = 16;
 
 /// Selects the files to exclude.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,41 +96,21 @@ pub(super) fn walk(
     rules: Rules,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    let (mut files, mut found) = (Vec::new(), Vec::new());
-    let mut directories = BTreeSet::new();
-    let mut inhabited = BTreeSet::new();
-    let (walker, patterns) = walker(root, rules);
-    for entry in walker.build() {
-        let entry = match entry {
-            Ok(entry) => entry,
-            Err(error) => {
-                odd(unreadable(root, error))?;
-                continue;
-            }
-        };
-        if entry.depth() == 0 {
-            continue;
-        }
-        let path = relative(root, &entry);
-        if let Some((parent, _)) = path.rsplit_once('/') {
-            inhabited.insert(parent.to_owned());
-        }
-        if entry.file_type().is_some_and(|kind| kind.is_dir()) {
-            directories.insert(path);
-            continue;
-        }
-        files.push(path);
-        if rules == Rules::Version && files.len() > VERSION_FILES_MAX {
-            return Err(PackError::TooManyFiles { path: root.to_owned(), max: VERSION_FILES_MAX });
-        }
+    let reader = FolderReader::new(root, rules)?;
+    let (mut found, mut level) = (Vec::new(), vec![PendingFolder::top(root)]);
+    while !level.is_empty() {
+        let mut next = Vec::new();
+        let read = |folder: &PendingFolder| reader.read(folder);
+        in_parallel(&level, FOLDERS_PER_THREAD, read, |_, listing| {
+            let FolderListing { entries, folders, problems } = listing?;
+            found.extend(entries);
+            next.extend(folders);
+            problems.into_iter().try_for_each(&mut odd)
+        })?;
+        level = next;
     }
-    let is_remote = job_files::caches_attributes(root);
-    let look = |path: &String| look_at(&root.join(os_path(path)), is_remote);
-    in_parallel(&files, STATS_PER_THREAD, look, |at, kind| {
-        kind.map(|kind| found.push(WalkedEntry::new(files[at].clone(), kind))).or_else(&mut odd)
-    })?;
-    std::mem::replace(&mut *patterns.lock().unwrap_or_else(PoisonError::into_inner), Ok(Vec::new()))?;
-    add_empty(&mut found, directories, &inhabited);
+    // The entries of each folder are in order, and this sort makes use of that.
+    found.sort_by(|one, other| one.path.cmp(&other.path));
     Ok(found)
 }
 
@@ -162,12 +137,6 @@ pub(super) fn walk_repositories(root: &Path, found: &[WalkedEntry]) -> Result<Ve
         }
     }
     Ok(entries)
-}
-
-/// The path of an entry below `root`. `Path::strip_prefix` would take longer than reading the entry.
-fn relative(root: &Path, entry: &DirEntry) -> String {
-    let below = &entry.path().as_os_str().as_bytes()[root.as_os_str().len()..];
-    path_text(Path::new(OsStr::from_bytes(below.strip_prefix(b"/").unwrap_or(below))))
 }
 
 /// Like [`walk`], for the directory of a job, which the job may still be changing. Only virtual environments and the
@@ -283,59 +252,6 @@ fn add_empty(found: &mut Vec<WalkedEntry>, directories: BTreeSet<String>, inhabi
     found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
 }
 
-/// The patterns of the directories from the root to the current entry, or the error that has ended the walk.
-type Patterns = Arc<Mutex<Result<Vec<Gitignore>, PackError>>>;
-
-fn walker(root: &Path, rules: Rules) -> (WalkBuilder, Patterns) {
-    let mut builder = WalkBuilder::new(root);
-    builder.standard_filters(false).follow_links(false);
-    if rules == Rules::Archive {
-        builder.same_file_system(true);
-    }
-    let patterns = Arc::new(Mutex::new(ignore_files::read(root).map(|first| vec![first])));
-    let (shared, inputs) = (Arc::clone(&patterns), inputs_of_job(root).unwrap_or_default());
-    builder.filter_entry(move |entry| {
-        let mut patterns = shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let Ok(above) = &mut *patterns else { return false };
-        if entry.depth() == 0 {
-            return true;
-        }
-        above.truncate(entry.depth());
-        let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
-        let is_kept = !(ignore_files::excludes(above.iter(), entry.path(), is_dir)
-            || is_left_out(entry, &above[0])
-            || inputs.contains(entry.path()));
-        if is_kept && is_dir {
-            match ignore_files::read(entry.path()) {
-                Ok(inner) => above.push(inner),
-                Err(error) => *patterns = Err(error),
-            }
-        }
-        is_kept
-    });
-    (builder, patterns)
-}
-
-/// If `root` is in the directory of a job, the inputs of that job. They are not part of the work that it submits.
-fn inputs_of_job(root: &Path) -> Option<BTreeSet<PathBuf>> {
-    let read = |work: &Path| job_files::read(&work.with_file_name(INPUTS_FILE)).ok();
-    let (work, bytes) = root.ancestors().filter(|dir| dir.ends_with("work")).find_map(|it| Some((it, read(it)?)))?;
-    let inputs: BTreeMap<String, String> = proto::version::from_text(str::from_utf8(&bytes).ok()?)?;
-    Some(inputs.keys().filter(|path| !path.starts_with("./")).map(|path| work.join(path)).collect())
-}
-
-/// Whether the default patterns exclude an entry and no `!pattern` of the user includes it.
-fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
-    let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
-    let is_marked = if is_dir {
-        [VENV_MARK, FETCHED_MARK].iter().any(|mark| entry.path().join(mark).is_file())
-    } else {
-        is_link_to_input(entry)
-    };
-    (is_marked || is_left_out_name(&entry.file_name().to_string_lossy(), is_dir))
-        && !included.matched(entry.path(), is_dir).is_whitelist()
-}
-
 pub(super) fn is_left_out_name(name: &str, is_dir: bool) -> bool {
     is_second_version(name) || if is_dir { LEFT_OUT.contains(&name) } else { is_left_out_file(name.as_bytes()) }
 }
@@ -352,27 +268,12 @@ fn is_second_version(name: &str) -> bool {
     })
 }
 
-/// Whether this is a link that a node has made to a dataset, a model or the outputs of a step.
-fn is_link_to_input(entry: &DirEntry) -> bool {
-    entry.path_is_symlink() && fs::read_link(entry.path()).is_ok_and(|target| is_linked_directory(&target))
-}
-
 fn is_left_out_file(name: &[u8]) -> bool {
     str::from_utf8(name).is_ok_and(|name| [DEFAULT_FILE, FETCHED_MARK].contains(&name) || is_metadata_file(name))
         || name.ends_with(b".pyc")
 }
 
-/// Returns the type of an entry, or the reason why it is not supported.
-fn look_at(path: &Path, is_remote: bool) -> Result<WalkedKind, PackError> {
-    if is_remote {
-        job_files::refresh_attributes(path);
-    }
-    let unreadable = |source| PackError::Unreadable { path: path.to_owned(), source };
-    let meta = fs::symlink_metadata(path).map_err(unreadable)?;
-    kind_of(path, &meta, || fs::read_link(path))
-}
-
-/// The same for an entry of a job's directory. Returns `None` for a directory.
+/// The type of an entry of a job's directory, or the reason why it is not supported. `None` for a directory.
 fn look_inside(root: &JobDirectory, path: &str, meta: io::Result<Metadata>) -> Result<Option<WalkedKind>, PackError> {
     let path = &*os_path(path);
     let meta = meta.map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
@@ -400,18 +301,4 @@ pub(super) fn kind_of(
         "device"
     };
     Err(PackError::Special { path: path.to_owned(), kind })
-}
-
-/// Converts an error of the walk to a [`PackError`] with the affected path.
-fn unreadable(root: &Path, error: ignore::Error) -> PackError {
-    fn path_of(error: &ignore::Error) -> Option<PathBuf> {
-        match error {
-            ignore::Error::WithPath { path, .. } => Some(path.clone()),
-            ignore::Error::WithDepth { err, .. } | ignore::Error::WithLineNumber { err, .. } => path_of(err),
-            _ => None,
-        }
-    }
-    let path = path_of(&error).unwrap_or_else(|| root.to_owned());
-    let other = io::Error::other(error.to_string());
-    PackError::Unreadable { path, source: error.into_io_error().unwrap_or(other) }
 }

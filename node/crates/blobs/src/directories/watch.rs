@@ -161,6 +161,12 @@ impl Watches {
         Some(TreeWatch { all: self.clone(), tree, top })
     }
 
+    /// As on a machine whose watches are used up.
+    #[cfg(test)]
+    pub(super) fn leave_no_room(&self) {
+        lock(&self.0).queues = Some(EventQueues { watches_max: 0, ..EventQueues::open().unwrap() });
+    }
+
     /// Call this from time to time, because the kernel keeps only some thousand events.
     pub(super) fn read_events(&self) {
         lock(&self.0).read_events();

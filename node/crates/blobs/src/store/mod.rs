@@ -401,31 +401,33 @@ impl BlobFiles {
 
     /// Renames a complete file to its final name. An existing blob is not replaced, because it may already be durable.
     pub(crate) fn commit(&self, from: &Path, id: ContentId) -> Result<(), BlobError> {
-        let path = self.blob_path(id);
         seal(from, id);
-        let mut renamed = rename_new(from, &path);
-        if let (Err(error), Some(prefix)) = (&renamed, path.parent())
+        if !self.name_blob(id, |name| rename_new(from, name))? {
+            let _ = fs::remove_file(from);
+            self.touch(id);
+        } else if let Some(stamp) = Stamp::at(&self.blob_path(id)).filter(|it| it.shows_next_write(job_files::now_ns()))
+        {
+            self.inner.verified.note(id, stamp);
+        }
+        Ok(())
+    }
+
+    /// Calls `create` with the path of a blob. Returns false if a file has this path already.
+    fn name_blob(&self, id: ContentId, create: impl Fn(&Path) -> io::Result<()>) -> Result<bool, BlobError> {
+        let path = self.blob_path(id);
+        let mut created = create(&path);
+        if let (Err(error), Some(prefix)) = (&created, path.parent())
             && error.kind() == io::ErrorKind::NotFound
         {
             // This is the first blob with this prefix. The directory is created on demand, so that new nodes start
             // quickly.
             self.durable_prefixes().remove(prefix);
             opening::create_unlisted(prefix)?;
-            renamed = rename_new(from, &path);
+            created = create(&path);
         }
-        match renamed {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                let _ = fs::remove_file(from);
-                self.touch(id);
-                Ok(())
-            }
-            Err(error) => Err(at("name", &path)(error)),
-            Ok(()) => {
-                if let Some(stamp) = Stamp::at(&path).filter(|it| it.shows_next_write(job_files::now_ns())) {
-                    self.inner.verified.note(id, stamp);
-                }
-                Ok(())
-            }
+        match created {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+            created => created.map(|()| true).map_err(at("name", &path)),
         }
     }
 

@@ -1,16 +1,18 @@
 //! What the store does with blobs that are in packs. Such a blob may also have a file of its own, for a linked directory.
 //! Only the pack counts then.
 
-use std::fs::File;
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use job_files::Stamp;
 use proto::ContentId;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::error::{BlobError, at};
-use crate::store::{BlobFiles, TOUCH_AFTER};
+use crate::store::seal::seal;
+use crate::store::{BlobFiles, MODE_DURABLE, TOUCH_AFTER};
 
 pub(crate) fn write_damaged(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all_at(bytes, 0)
@@ -74,7 +76,24 @@ impl BlobFiles {
         self.inner.packs.read(id, false).map_err(|error| at("read", self.dir())(error))
     }
 
-    /// The same as a file in memory.
+    /// Writes the verified `bytes` of a packed blob to the new file `place`, and makes that the blob's own file.
+    pub(crate) fn write_own_file(&self, id: ContentId, bytes: &[u8], place: &Path) -> Result<Stamp, BlobError> {
+        let write = || {
+            let file = File::options().write(true).create_new(true).mode(MODE_DURABLE).open(place)?;
+            file.write_all_at(bytes, 0)?;
+            file.set_permissions(Permissions::from_mode(MODE_DURABLE))?;
+            seal(place, id);
+            file.metadata()
+        };
+        let meta = write().map_err(|error| self.full(at("write", place)(error), bytes.len() as u64))?;
+        if let Err(error) = self.name_blob(id, |name| fs::hard_link(place, name)) {
+            tracing::debug!(%error, "the next linked directory with this file needs another copy");
+        }
+        self.inner.packs.touch(id, TOUCH_AFTER);
+        Ok(Stamp::of(&meta))
+    }
+
+    /// Like [`Self::read_packed`], as a file in memory.
     pub(crate) fn open_packed(&self, id: ContentId) -> Result<Option<File>, BlobError> {
         let open = |bytes: Vec<u8>| {
             let file = File::from(memfd_create("blob", MemfdFlags::CLOEXEC)?);

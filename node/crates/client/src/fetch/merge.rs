@@ -21,6 +21,7 @@ use super::record::FetchTurn;
 use super::times;
 use crate::error::ClientError;
 use crate::report::{self, clean};
+use crate::submit::stored;
 use crate::{Client, segment};
 
 /// A smaller file is downloaded even if the directory has it, because another fetch may replace it in the meantime.
@@ -41,6 +42,11 @@ impl Merge {
         root: &Path,
         sent: Option<Manifest>,
     ) -> Result<Self, ClientError> {
+        let sent = match (&job.bundle, sent) {
+            // The manifest is read faster than its listing, which a user with fewer rights gets.
+            (Some(bundle), None) => stored::manifest(client, &bundle.manifest).await,
+            (_, sent) => sent,
+        };
         let given = match (&job.bundle, sent) {
             (None, _) => Manifest::default(),
             (Some(bundle), Some(sent)) if sent.id().to_string() == bundle.manifest => sent,

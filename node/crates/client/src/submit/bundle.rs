@@ -2,7 +2,7 @@
 //! have are sent.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -292,15 +292,12 @@ pub async fn upload(
     if response.missing.is_empty() {
         return Ok(0);
     }
-    let mut missing: HashSet<&str> = response.missing.iter().map(String::as_str).collect();
+    let mut missing: HashMap<ContentId, &str> =
+        response.missing.iter().filter_map(|text| Some((text.parse().ok()?, text.as_str()))).collect();
     // In the order of their paths, the files are read from one directory after the other.
     let wanted = Vec::from_iter(surveyed.manifest.files.iter().filter_map(|file| {
         let FileKind::File { content, size, .. } = file.kind else { return None };
-        Some((
-            missing.take(content.to_string().as_str())?,
-            surveyed.dir.join(proto::model::blob::os_path(&file.path)),
-            size,
-        ))
+        Some((missing.remove(&content)?, surveyed.dir.join(os_path(&file.path)), size))
     }));
     let total: u64 = wanted.iter().map(|(_, _, size)| size).sum();
     let bar = bar("sending", is_quiet);

@@ -13,7 +13,7 @@ mod package_list;
 pub mod prepare;
 pub mod sbatch;
 mod shell_python;
-mod stored;
+pub(crate) mod stored;
 pub mod typed_paths;
 mod variables;
 

@@ -1,5 +1,5 @@
-//! Reads stored files, for the messages of a preparation. A function returns `None` if this node has
-//! no copy of a file, or the user may not read it. The caller must then say what it could not check.
+//! Reads stored files by their hashes. A function returns `None` if this node has no copy of a file, or the user may not
+//! read it.
 
 use http_body_util::BodyExt as _;
 use proto::Manifest;
@@ -7,7 +7,7 @@ use proto::results::content;
 
 use crate::Client;
 
-pub(super) async fn manifest(client: &mut Client, id: &str) -> Option<Manifest> {
+pub(crate) async fn manifest(client: &mut Client, id: &str) -> Option<Manifest> {
     proto::model::codec::decode(&blob(client, id).await?).ok()
 }
 

@@ -201,9 +201,11 @@ impl<'a> LogTable<'a> {
     /// a header, but no row fits it.
     fn find_header(&mut self, lines: &[Vec<u8>], needs_step: bool) -> Option<usize> {
         for (at, line) in lines.iter().enumerate() {
+            if !line.iter().any(u8::is_ascii_alphabetic) || line.contains(&0) {
+                continue;
+            }
             let text = String::from_utf8_lossy(line);
-            let has_names = line.iter().any(u8::is_ascii_alphabetic) && !line.contains(&0);
-            if !has_names || (needs_step && !columns::may_name_step(&text)) {
+            if needs_step && !columns::may_name_step(&text) {
                 continue;
             }
             let mut delimiters = tables::separators_in(&text);

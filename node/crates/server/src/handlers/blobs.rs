@@ -68,6 +68,7 @@ pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<Bundl
         }
         blobs.put_bytes(&bytes)?;
         let BundleRef { total_bytes, files, .. } = BundleRef::of(id, &manifest);
+        blobs.keep_decoded(id, std::borrow::Cow::Owned(manifest));
         Ok::<_, ApiError>(BundleResponse {
             manifest: id.to_string(),
             total_bytes,

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use job_files::Stamp;
+use proto::directory::times::folders;
 use proto::model::blob::{FileKind, os_path, path_text};
 use proto::{Manifest, ManifestFile};
 use rustix::fs::OFlags;
@@ -17,7 +18,7 @@ use super::Modes;
 use super::differences::differences;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::times::{JobTimes, time};
-use crate::directories::watch::{TouchedPaths, TreeWatch, Watches, joined, parent};
+use crate::directories::watch::{Touch, TouchedPaths, TreeWatch, Watches, joined, parent};
 
 /// The flags that the file system itself sets as a directory grows: index, extents and inline data.
 const LAYOUT_FLAGS: u32 = 0x1000 | 0x8_0000 | 0x1000_0000;
@@ -55,9 +56,27 @@ impl JobTree {
             // The old watches make room for the new ones.
             drop(self.watch.take());
             self.watch = watches.begin(root, self.files.files.len()).map(Arc::new);
-            TouchedPaths::everything()
+            if self.watch.is_some() { TouchedPaths::everything() } else { self.suspects(root) }
         });
         self.restore_paths(root, model, &touched)
+    }
+
+    /// What must be checked in a tree without a watch: the entries that cannot stay, and the attributes of all folders.
+    fn suspects(&self, root: &Path) -> TouchedPaths {
+        let mut touched = differences(root, &self.files, &self.stamps, |file, meta| self.can_stay(root, file, meta));
+        let empty = self.files.files.iter().filter(|file| file.kind == FileKind::EmptyDirectory);
+        for folder in folders(&self.files).into_iter().chain(empty.map(|file| file.path.as_str())) {
+            touched.add(folder.to_owned(), Touch::Used);
+        }
+        touched
+    }
+
+    /// Whether a regular file with the right stamp can be given to the next job.
+    fn can_stay(&self, root: &Path, file: &ManifestFile, meta: &fs::Metadata) -> bool {
+        let is_executable = matches!(file.kind, FileKind::File { executable: true, .. });
+        meta.mode() & 0o7777 == super::mode(&self.modes, &file.path, is_executable)
+            && meta.nlink() == 1
+            && has_no_writer(&root.join(os_path(&file.path)))
     }
 
     /// Like [`Self::restore`], if no job has had `root` since then. Its files had no writers, so their stats show all changes.
@@ -65,7 +84,7 @@ impl JobTree {
         if self.watch.is_some() {
             return self.restore(root, model, watches);
         }
-        self.restore_paths(root, model, &differences(root, &self.files, &self.stamps))
+        self.restore_paths(root, model, &differences(root, &self.files, &self.stamps, |_, _| true))
     }
 
     fn restore_paths(&mut self, root: &Path, model: &DirectoryModel, touched: &TouchedPaths) -> io::Result<()> {
@@ -98,21 +117,17 @@ impl JobTree {
     /// Returns the metadata of an entry that is as it was unpacked. Any other entry is removed.
     fn check(&self, root: &Path, path: &str) -> io::Result<Option<fs::Metadata>> {
         let place = root.join(os_path(path));
-        let expected = self.files.get(path).map(|file| &file.kind);
+        let expected = self.files.get(path);
         let meta = match place.symlink_metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             meta => meta?,
         };
         let is_right = match expected {
             _ if meta.is_dir() => needs_directory(&self.files, path),
-            Some(&FileKind::File { executable, .. }) => {
-                self.stamps.stamp(path) == Some(&Stamp::of(&meta))
-                    && meta.is_file()
-                    && meta.mode() & 0o7777 == super::mode(&self.modes, path, executable)
-                    && meta.nlink() == 1
-                    && has_no_writer(&place)
+            Some(file @ ManifestFile { kind: FileKind::File { .. }, .. }) => {
+                self.stamps.stamp(path) == Some(&Stamp::of(&meta)) && meta.is_file() && self.can_stay(root, file, &meta)
             }
-            Some(FileKind::Link(target)) => {
+            Some(ManifestFile { kind: FileKind::Link(target), .. }) => {
                 meta.nlink() == 1 && place.read_link().is_ok_and(|to| path_text(&to) == *target)
             }
             _ => false,

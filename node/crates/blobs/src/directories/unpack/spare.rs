@@ -48,7 +48,7 @@ pub(crate) struct SpareDirectories {
     list: Mutex<DirectoryList>,
     /// Wakes the jobs that wait for the directory of an ended one.
     returned: Condvar,
-    watches: Watches,
+    pub(super) watches: Watches,
 }
 
 #[derive(Default)]
@@ -161,7 +161,7 @@ impl BlobStore {
             return store();
         };
         let set = |found| lock(list).lent.get_mut(dir).map(|lent| lent.differences = found);
-        set(Some(differences(dir, &files, &stamps)));
+        set(Some(differences(dir, &files, &stamps, |_, _| true)));
         let stored = store();
         set(None);
         stored

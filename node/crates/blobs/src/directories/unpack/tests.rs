@@ -90,9 +90,13 @@ fn outputs(store: &BlobStore, path: &Path, files: &Manifest) -> Manifest {
 
 #[test]
 fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
-    for seed in 0..6 {
+    for seed in 0..9 {
         let (base, mut random) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
         let store = BlobStore::open(&base.path().join("store")).unwrap();
+        let (has_mounts, is_too_large) = ((4..6).contains(&seed), seed >= 6);
+        if is_too_large {
+            store.directories.spare.watches.leave_no_room();
+        }
         let kind = FileKind::File { content: store.put_bytes(b"x").unwrap(), size: 1, executable: false };
         let untouched =
             (0..UNTOUCHED).map(|number| ManifestFile { path: format!("z/{number:03}"), kind: kind.clone() });
@@ -108,10 +112,10 @@ fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
             });
             store.attach_times(&mut files, &times).unwrap();
             // A directory with mounts is neither watched nor kept.
-            let checkout = Checkout { submitted_ns: job_files::now_ns(), has_mounts: seed >= 4, ..Checkout::default() };
+            let checkout = Checkout { submitted_ns: job_files::now_ns(), has_mounts, ..Checkout::default() };
             let [work, new] = ["recycled", "new"].map(|name| base.path().join(format!("{name}{turn}/work")));
             [&work, &new].iter().for_each(|dir| fs::create_dir(dir.parent().unwrap()).unwrap());
-            let bundle = store.share_bundle(files.id(), files.clone(), 0).unwrap();
+            let (bundle, was_kept) = (store.share_bundle(files.id(), files.clone(), 0).unwrap(), store.has_spare());
             store.unpack_for_job(&bundle, &work, &checkout).unwrap();
             store.unpack(&files, &new).unwrap();
             for (path, time) in times.by_path(&files) {
@@ -130,10 +134,37 @@ fn a_recycled_directory_has_the_files_and_the_outputs_of_a_new_one() {
             }
             assert_eq!(outputs(&store, &work, &files), outputs(&store, &new, &files), "seed {seed}, turn {turn}");
             let changed = work.join("z/000").metadata().unwrap().ctime_nsec();
-            assert!(!is_watched || *first_change.get_or_insert(changed) == changed, "seed {seed}, turn {turn}");
+            let is_recycled = is_watched || (is_too_large && was_kept);
+            assert!(!is_recycled || *first_change.get_or_insert(changed) == changed, "seed {seed}, turn {turn}");
             store.note_end(&work, false);
             store.keep_spare(&[work], base.path());
-            assert!(turn == 0 || is_watched || !store.has_spare(), "seed {seed}, turn {turn}");
+            assert!(turn == 0 || is_recycled || !store.has_spare(), "seed {seed}, turn {turn}");
+        }
+    }
+}
+
+#[test]
+fn a_process_that_outlives_its_job_cannot_write_to_the_files_of_the_next() {
+    for is_too_large in [false, true] {
+        let base = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(&base.path().join("store")).unwrap();
+        if is_too_large {
+            store.directories.spare.watches.leave_no_room();
+        }
+        let kind = FileKind::File { content: store.put_bytes(b"x").unwrap(), size: 1, executable: false };
+        let listed = (0..UNTOUCHED).map(|number| ManifestFile { path: format!("z/{number:03}"), kind: kind.clone() });
+        let files = Manifest { files: listed.collect(), removed: Vec::new() };
+        let bundle = store.share_bundle(files.id(), files, 0).unwrap();
+        let mut left_open: Option<File> = None;
+        for turn in 0..3 {
+            let work = base.path().join(format!("{turn}/work"));
+            fs::create_dir(work.parent().unwrap()).unwrap();
+            store.unpack_for_job(&bundle, &work, &Checkout::default()).unwrap();
+            left_open.iter_mut().for_each(|file| file.write_all(b"late").unwrap());
+            assert_eq!(fs::read(work.join("z/007")).unwrap(), b"x", "turn {turn}");
+            left_open = Some(File::options().write(true).open(work.join("z/007")).unwrap());
+            store.note_end(&work, false);
+            store.keep_spare(&[work], base.path());
         }
     }
 }

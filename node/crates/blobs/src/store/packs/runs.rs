@@ -7,7 +7,6 @@ use proto::ContentId;
 
 use super::format::HEADER;
 use super::{PackPlace, Packs};
-use crate::threads::lock;
 
 /// Number of blobs to read at a time. They need at most 512 KiB.
 pub(crate) const RUN_BLOBS: usize = 32;
@@ -31,9 +30,7 @@ impl PackedRuns {
 impl Packs {
     /// This does not count as a use.
     pub(crate) fn read_runs(&self, ids: impl Iterator<Item = ContentId>) -> PackedRuns {
-        let state = lock(&self.state);
-        let places = Vec::from_iter(ids.filter_map(|id| Some((id, *state.index.get(&id)?))));
-        drop(state);
+        let places = Vec::from_iter(ids.filter_map(|id| Some((id, self.place(id)?))));
         let mut read = PackedRuns::default();
         for run in places.chunk_by(|(_, one), (_, next)| {
             one.pack == next.pack && one.offset + one.len + HEADER as u32 == next.offset
