@@ -12,7 +12,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::file_stats::{self, FileStats};
-use job_files::Stamp;
+use job_files::{Stamp, in_parallel};
+
+/// Minimum number of files for each thread that hashes them.
+const FILES_PER_THREAD: usize = 64;
 
 /// A file as it was installed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,13 +32,18 @@ struct Installed {
 pub(super) struct InstalledFiles(BTreeMap<String, Installed>);
 
 impl InstalledFiles {
-    /// Reads all files below `venv`.
-    pub(super) fn read(venv: &Path) -> io::Result<Self> {
-        let installed = |(path, stat): (String, Stamp)| {
-            let blake3 = hash(&venv.join(&path))?;
-            Ok((path, Installed { stat, blake3 }))
-        };
-        file_stats::look(venv)?.into_iter().map(installed).collect::<io::Result<_>>().map(Self)
+    /// Reads the files below `venv`, except those that it shares with `earlier` environments.
+    pub(super) fn read(venv: &Path, earlier: &[Self]) -> io::Result<Self> {
+        let (mut files, mut unread) = (BTreeMap::new(), Vec::new());
+        for (path, stat) in file_stats::look(venv)? {
+            // The new link has changed only the change time.
+            match earlier.iter().filter_map(|other| other.0.get(&path)).find(|it| it.stat.has_same_bytes(&stat)) {
+                Some(same) => drop(files.insert(path, Installed { stat, blake3: same.blake3.clone() })),
+                None => unread.push((path, stat)),
+            }
+        }
+        files.extend(hash_all(venv, &unread)?);
+        Ok(Self(files))
     }
 
     /// A hash of the paths and stats of all files.
@@ -49,17 +57,17 @@ impl InstalledFiles {
         for path in found.keys().filter(|path| !self.0.contains_key(*path)) {
             remove(&venv.join(path))?;
         }
-        for (path, installed) in &mut self.0 {
+        let mut changed = Vec::new();
+        for (path, installed) in &self.0 {
             let Some(stat) = found.get(path) else { return Ok(false) };
-            if installed.stat == *stat {
-                continue;
-            }
             // The stat also changes when another environment links the same file or removes its link.
-            if hash(&venv.join(path))? != installed.blake3 {
-                return Ok(false);
-            }
-            installed.stat = *stat;
+            changed.extend((installed.stat != *stat).then(|| (path.clone(), *stat)));
         }
+        let now = hash_all(venv, &changed)?;
+        if now.iter().any(|(path, file)| self.0[path].blake3 != file.blake3) {
+            return Ok(false);
+        }
+        self.0.extend(now);
         Ok(true)
     }
 }
@@ -73,6 +81,16 @@ pub(super) fn fingerprint<'a>(files: impl Iterator<Item = (&'a String, &'a Stamp
         hasher.update(path.as_bytes()).update(&[0]).update(numbers.as_flattened());
     }
     hasher.finalize()
+}
+
+fn hash_all(venv: &Path, files: &[(String, Stamp)]) -> io::Result<Vec<(String, Installed)>> {
+    let mut hashed = Vec::with_capacity(files.len());
+    let read = |(path, _): &(String, Stamp)| hash(&venv.join(path));
+    in_parallel(files, FILES_PER_THREAD, read, |at, blake3| {
+        let (path, stat) = files[at].clone();
+        blake3.map(|blake3| hashed.push((path, Installed { stat, blake3 })))
+    })?;
+    Ok(hashed)
 }
 
 fn hash(path: &Path) -> io::Result<String> {
@@ -100,6 +118,23 @@ mod tests {
     use super::*;
     use fixtures::attack::attack_lenient;
     use fixtures::golden::{Sample, check};
+
+    #[test]
+    fn shared_files_keep_their_hashes_and_others_are_read() {
+        let tmp = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|name| tmp.path().join(name));
+        for (venv, version) in [(&old, "1"), (&new, "2")] {
+            fs::create_dir(venv).unwrap();
+            fs::write(venv.join("upgraded.py"), version).unwrap();
+        }
+        fs::write(old.join("shared.py"), "same").unwrap();
+        let earlier = [InstalledFiles::read(&old, &[]).unwrap()];
+        fs::hard_link(old.join("shared.py"), new.join("shared.py")).unwrap();
+        let mut files = InstalledFiles::read(&new, &earlier).unwrap();
+        assert_eq!(files, InstalledFiles::read(&new, &[]).unwrap());
+        fs::write(old.join("shared.py"), "changed").unwrap();
+        assert!(!files.restore(&new, &file_stats::look(&new).unwrap()).unwrap());
+    }
 
     #[test]
     fn golden_installed_files() {

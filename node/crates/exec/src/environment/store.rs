@@ -27,6 +27,8 @@ pub(super) const PROJECT: &str = "project";
 const COMPLETE_FILE: &str = "complete.json";
 /// All files of the environment with their hashes.
 const FILES_FILE: &str = "files.json";
+/// Number of environments whose hashes a new one takes for the files that it shares with them.
+const COMPARED_MAX: usize = 3;
 /// How the environment was made.
 const ORIGIN_FILE: &str = "origin.json";
 /// The process that is currently building the environment.
@@ -124,7 +126,7 @@ impl EnvironmentStore {
         let mut files: InstalledFiles = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)?,
             // The environment was built by an earlier version.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => InstalledFiles::read(&venv)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => InstalledFiles::read(&venv, &[])?,
             Err(error) => return Err(error),
         };
         let before = files.clone();
@@ -136,6 +138,12 @@ impl EnvironmentStore {
         }
         self.note_files(key, &files);
         Ok(true)
+    }
+
+    /// The files of the environments that were used last. A new one often differs from one of them in a few packages.
+    fn files_of_recent(&self) -> Vec<InstalledFiles> {
+        let read = |it: &Listed| serde_json::from_slice(&fs::read(self.place(&it.id).join(FILES_FILE)).ok()?).ok();
+        self.list().iter().rev().take(COMPARED_MAX).filter_map(read).collect()
     }
 
     fn write_files(&self, key: &str, files: &InstalledFiles) -> io::Result<()> {
@@ -233,7 +241,7 @@ impl EnvironmentStore {
         let built_unix_s = unix_s(SystemTime::now());
         let complete = Complete { python: python.to_owned(), tool: tool.to_owned(), bytes, built_unix_s };
         let _ = fs::remove_file(place.join(BUILDING_FILE));
-        let files = InstalledFiles::read(&place.join(VENV))?;
+        let files = InstalledFiles::read(&place.join(VENV), &self.files_of_recent())?;
         self.write_files(key, &files)?;
         self.note_files(key, &files);
         let directory = File::open(&place)?;
