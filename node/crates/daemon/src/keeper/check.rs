@@ -25,6 +25,8 @@ use local::private_files::write_private;
 const DAY_MS: u64 = 86_400_000;
 /// Time from the start of one check to that of the next.
 const EVERY_MS: u64 = 30 * DAY_MS;
+/// A check drops what it reads from the page cache. The files of a new node have just been verified, and are in use.
+const FIRST_AFTER_MS: u64 = DAY_MS;
 /// Interval in which the date is looked at. A sleeping machine does not count the time of a long timer.
 const LOOK_EVERY: Duration = Duration::from_secs(20);
 /// Bytes per second. A larger store is read faster, so that it takes [`DURATION_S`] of running time.
@@ -58,7 +60,9 @@ pub(super) struct Checker {
 impl Checker {
     pub(super) fn load(home: &Home) -> Self {
         let path = home.dir().join("storage-check.json");
-        let progress = std::fs::read_to_string(&path).ok().and_then(|text| from_text(&text)).unwrap_or_default();
+        let progress = std::fs::read_to_string(&path).ok().and_then(|text| from_text(&text));
+        let began_unix_ms = unix_ms().saturating_sub(EVERY_MS - FIRST_AFTER_MS);
+        let progress = progress.unwrap_or(CheckProgress { began_unix_ms, ..CheckProgress::default() });
         Self { path, progress: Mutex::new(progress), is_requested: AtomicBool::new(false), requested: Notify::new() }
     }
 
@@ -110,6 +114,10 @@ impl FileKeeper {
     pub(super) async fn check_monthly(self: Arc<Self>) {
         loop {
             let _ = tokio::time::timeout(LOOK_EVERY, self.checker.requested.notified()).await;
+            if !self.checker.path.exists() {
+                // A restart must not put the first check off again.
+                self.checker.save();
+            }
             let Some(progress) = self.checker.begin_if_due() else { continue };
             match self.check(progress).await {
                 Err(NodeError::Closing) => return,
@@ -186,5 +194,21 @@ impl FileKeeper {
             }
         }
         !files_disk::is_missing(&self.context.home)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_check_is_due_after_a_day_also_across_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = Home::new(dir.path());
+        let first = Checker::load(&home);
+        assert!(first.begin_if_due().is_none());
+        lock(&first.progress).began_unix_ms -= DAY_MS;
+        first.save();
+        assert!(Checker::load(&home).begin_if_due().is_some());
     }
 }
