@@ -4,6 +4,7 @@
 //! absent: what is stored and why, which the callers know. Downloaded data is not trusted: its hash is verified before
 //! anyone uses it. Webhooks and downloads share the client in [`http`].
 
+mod batch;
 mod client;
 mod clouds;
 mod credentials;

@@ -123,7 +123,7 @@ impl Objects {
     }
 
     /// Returns the client for a place, and the name of `path` in its store.
-    fn at(&self, place: &Place, path: &str) -> Result<(Opened, Key), StorageError> {
+    pub(super) fn at(&self, place: &Place, path: &str) -> Result<(Opened, Key), StorageError> {
         let prefix = if place.kind == StoreKind::File { "" } else { place.prefix.as_str() };
         if let (Some(dir), Some(excluded)) = (place.directory(), &self.stores.excluded) {
             let real = dir.join(key(path).as_ref()).ancestors().find_map(|path| path.canonicalize().ok());

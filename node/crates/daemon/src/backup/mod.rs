@@ -2,6 +2,7 @@
 //! makes a new data directory from one, and `extract.rs` copies one job or version out of one.
 //! `repository.rs` has the layout of the place.
 
+mod batches;
 mod contents;
 mod extract;
 mod lock;

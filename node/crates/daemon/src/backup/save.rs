@@ -18,6 +18,7 @@ use proto::model::codec;
 use proto::{ContentId, Manifest, NodeId};
 use rules::keeping::{Form, Item, Need, Root, of_group, of_job};
 
+use super::batches::{BatchSources, upload_in_batches};
 use super::contents::affected;
 use super::lock::PlaceLock;
 use super::repository::{BackupIndex, Content, FORMAT, Repository, path_of, store_failed, time_of};
@@ -279,10 +280,13 @@ impl BackupRun<'_> {
         }
         drop(read);
         let new = wanted.iter().map(|(&id, &size)| (id, size)).filter(|(id, size)| this.stored.get(id) != Some(size));
-        let (small, large): (Vec<Content>, Vec<Content>) = new.partition(|&(_, size)| size <= SMALL_MAX);
-        let total = small.iter().chain(&large).map(|(_, size)| size).sum();
-        let meter = &Meter { done: Default::default(), total, report: this.report };
-        let mut results: Vec<(Content, bool)> = Vec::new();
+        let new = Vec::from_iter(new);
+        let meter =
+            &Meter { done: Default::default(), total: new.iter().map(|(_, size)| size).sum(), report: this.report };
+        let sources = BatchSources { own: &this.context.blobs, link: &this.link, providers: &this.providers };
+        let (uploaded, left) = upload_in_batches(this.repository, &sources, new, meter).await?;
+        let mut results: Vec<(Content, bool)> = uploaded.into_iter().map(|file| (file, true)).collect();
+        let (small, large): (Vec<Content>, Vec<Content>) = left.into_iter().partition(|&(_, size)| size <= SMALL_MAX);
         for (files, at_once) in [(small, SMALL_AT_ONCE), (large, 1)] {
             let copies = stream::iter(files).map(|it| async move { this.upload(it, meter).await.map(|is| (it, is)) });
             results.extend(copies.buffer_unordered(at_once).try_collect::<Vec<_>>().await?);
