@@ -13,6 +13,8 @@ use super::store::{Objects, key};
 
 /// Number of requests to a cloud at the same time.
 const REQUESTS_MAX: usize = 16;
+/// Minimum number of files for each thread that writes them.
+const FILES_PER_THREAD: usize = 16;
 /// `object_store` does not list a file with such an ending, and gives it to its own unfinished uploads.
 const UNFINISHED: &str = "#0";
 
@@ -44,7 +46,7 @@ fn write_all(root: &Path, objects: &[(String, Vec<u8>)]) -> io::Result<()> {
     let files = Vec::from_iter(unfinished.iter().zip(objects));
     let finish = || {
         let write = |(name, (_, bytes)): &(&PathBuf, &(String, Vec<u8>))| create(name)?.write_all(bytes);
-        job_files::in_parallel(&files, REQUESTS_MAX, write, |_, written| written)?;
+        job_files::in_parallel(&files, FILES_PER_THREAD, write, |_, written| written)?;
         job_files::sync_paths(root, &unfinished)?;
         unfinished.iter().zip(&names).try_for_each(|(from, to)| fs::rename(from, to))
     };

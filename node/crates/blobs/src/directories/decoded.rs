@@ -78,7 +78,7 @@ impl BlobStore {
         Ok(Some(manifest))
     }
 
-    /// Saves the next [`Self::read_manifest`] of `id` the decoding, if the manifest is long.
+    /// Keeps a long manifest in memory, so that the next [`Self::read_manifest`] of `id` need not decode it.
     pub fn keep_decoded(&self, id: ContentId, manifest: Cow<'_, Manifest>) {
         if (FILES_MIN..=FILES_MAX).contains(&manifest.files.len()) {
             let kept = Arc::new(manifest.into_owned());
@@ -106,7 +106,7 @@ impl BlobStore {
         missing
     }
 
-    /// Frees the memory of the last manifest, unless it still saves [`Self::renew_all`] its work.
+    /// Frees the memory of the last manifest, unless [`Self::renew_all`] can still use it.
     pub fn forget_manifest(&self) {
         lock(&self.directories.manifest).take_if(|(id, _)| !self.is_whole(*id));
     }

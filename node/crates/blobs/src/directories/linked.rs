@@ -117,7 +117,7 @@ impl BlobStore {
     }
 
     /// In a directory that `is_new`, no job can see a file before it is complete. So a packed blob without a file of its own
-    /// is written at its place there, which needs half of the calls. Returns the stamps of such files.
+    /// is written at its place there, without a temporary file. Returns the stamps of such files.
     fn link_group(
         &self,
         root: &Path,

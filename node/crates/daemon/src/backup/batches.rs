@@ -90,7 +90,10 @@ fn read_from(blobs: &BlobStore, files: Vec<Content>) -> ReadFiles {
     for (id, size) in files {
         match blobs.read_small(id, size) {
             Ok(bytes) => read.found.push(((id, size), bytes)),
-            Err(_) => read.absent.push((id, size)),
+            Err(error) => {
+                tracing::debug!(%error, "the backup looks for this file in another place");
+                read.absent.push((id, size));
+            }
         }
     }
     read
