@@ -10,6 +10,7 @@ mod rewrites;
 mod stamp;
 mod threads;
 mod trust;
+mod ways_in;
 mod writers;
 
 pub mod processes;
@@ -32,7 +33,8 @@ pub use rewrites::RewriteWatch;
 pub use stamp::{Stamp, now_ns, set_modified_ns};
 pub use threads::{in_parallel, in_threads};
 pub use trust::times_show_writes;
-pub use writers::{WaysIn, is_appended, is_open_for_writing};
+pub use ways_in::WaysIn;
+pub use writers::{is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;

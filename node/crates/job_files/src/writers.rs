@@ -1,11 +1,9 @@
-//! Asks the kernel whether any process can still write to a file, or reach a directory.
+//! Asks the kernel whether any process can still write to a file.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
 
 /// The command of `fcntl` that chooses the signal about a lease. `libc` does not have it for all targets.
 const F_SETSIG: libc::c_int = 10;
@@ -28,69 +26,6 @@ pub fn is_open_for_writing(file: &File) -> Option<bool> {
         Ok(()) => control(libc::F_SETLEASE, libc::F_UNLCK).ok().map(|()| false),
         Err(error) => (error.kind() == io::ErrorKind::WouldBlock && !is_remote(file)).then_some(true),
     }
-}
-
-/// What leads into directories from outside: the working directories of other processes, and mounts.
-pub struct WaysIn {
-    /// Links in `/proc` with their targets.
-    working: Vec<(PathBuf, PathBuf)>,
-    /// The paths of mounted directories in their file systems.
-    mounted: BTreeSet<PathBuf>,
-}
-
-impl WaysIn {
-    /// Reads those that lead through a directory called `name`. This takes a few system calls for each visible process.
-    #[must_use]
-    pub fn below(name: &str) -> Self {
-        let mut ways = Self { working: Vec::new(), mounted: BTreeSet::new() };
-        let mut namespaces = BTreeSet::new();
-        for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            let Ok(id) = process.file_name().to_string_lossy().parse::<u32>() else { continue };
-            let link = process.path().join("cwd");
-            // Following every link could wait for a server that is down.
-            if let Ok(target) = fs::read_link(&link)
-                && id != std::process::id()
-                && target.iter().any(|part| part == name)
-            {
-                ways.working.push((link, target));
-            }
-            if namespace_of(&process.path()).is_some_and(|namespace| namespaces.insert(namespace)) {
-                // The process may have ended.
-                let table = fs::read(process.path().join("mountinfo")).unwrap_or_default();
-                let table = String::from_utf8_lossy(&table);
-                let roots = table.lines().filter_map(|line| line.split(' ').nth(3)).map(PathBuf::from);
-                ways.mounted.extend(roots.filter(|root| root.iter().any(|part| part == name)));
-            }
-        }
-        ways
-    }
-
-    /// Whether one of them leads into `dir`, whose parent must have a unique name.
-    #[must_use]
-    pub fn lead_into(&self, dir: &Path) -> bool {
-        let end = PathBuf::from_iter(dir.iter().skip(dir.iter().count().saturating_sub(2)));
-        self.mounted.iter().any(|root| root.ancestors().any(|top| top.ends_with(&end))) || self.has_process_in(dir)
-    }
-
-    /// A process may see `dir` below another path.
-    fn has_process_in(&self, dir: &Path) -> bool {
-        let identity = |meta: io::Result<fs::Metadata>| meta.ok().map(|meta| (meta.dev(), meta.ino()));
-        self.working.iter().any(|(link, target)| {
-            let tops = target.ancestors().filter(|top| top.file_name() == dir.file_name());
-            let mut own = tops.filter_map(|top| identity(dir.join(target.strip_prefix(top).ok()?).symlink_metadata()));
-            own.any(|own| identity(link.metadata()) == Some(own))
-        })
-    }
-}
-
-/// Equal for the processes of one mount namespace. Everybody may read the table of mounts of any process, also that of a
-/// container of root, and its first line has the unique id of a mount. The link is only faster.
-fn namespace_of(process: &Path) -> Option<Vec<u8>> {
-    if let Ok(name) = fs::read_link(process.join("ns/mnt")) {
-        return Some(name.into_os_string().into_encoded_bytes());
-    }
-    let mut start = vec![0; 16];
-    File::open(process.join("mountinfo")).and_then(|mut table| table.read_exact(&mut start)).ok().map(|()| start)
 }
 
 /// Whether a process has the file open for appending. This reads the descriptors of all visible processes.

@@ -84,7 +84,7 @@ class Template:
         _print(preloader.output)
         if own_socket is not None:
             reuse.current = reuse.ReusableProcess(
-                own_socket, directory, variables, self._reporter, preloader, self._show_job
+                own_socket, directory, variables, self._reporter, preloader, self._show_next_job
             )
         return words
 
@@ -99,8 +99,8 @@ class Template:
         os.environ.update(variables)
         os.environ[_WARM_VARIABLE] = "1"
         self._reporter.install(sys.path)
-        _find_own_packages(variables)
         sys.path[:] = self._job_path(words)
+        _find_own_packages(variables)
         hidden = [name for name in self._reporter.own_names() if name in preloader.packages or name in _STARTUP_MODULES]
         if hidden:
             return "its module {} replaces one of Python or of a package".format(min(hidden))
@@ -114,8 +114,11 @@ class Template:
         """Makes other processes and the loaded modules see the job."""
         _overwrite(self._title, os.fsencode("\0".join(command)))
         _overwrite(self._marker, variables[_MARKER].encode())
-        _find_own_packages(variables)
         _reset_modules()
+
+    def _show_next_job(self, command: List[str], variables: Dict[str, str]) -> None:
+        _find_own_packages(variables)
+        self._show_job(command, variables)
 
     def _job_path(self, words: List[str]) -> List[str]:
         """The `sys.path` that the job would have after a cold start."""

@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::mpsc::{TrySendError, sync_channel};
 
 use proto::ContentId;
 use rustix::fs::{Advice, fadvise};
@@ -44,14 +45,26 @@ fn copy(mut from: &File, to: &File, progress: impl Fn(u64)) -> io::Result<()> {
     }
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut written = SparseWriter::new(to);
-    loop {
-        let count = from.read(&mut buffer)?;
-        if count == 0 {
-            return written.finish();
+    let (wake, wakings) = sync_channel(1);
+    std::thread::scope(|scope| {
+        // A disk may keep what it has got in a cache of its own, until the final sync. Linux reports a failed write only
+        // to the first sync, so its error counts.
+        let syncing = std::thread::Builder::new()
+            .spawn_scoped(scope, move || wakings.into_iter().try_for_each(|()| to.sync_data()))?;
+        loop {
+            let (count, step) = (from.read(&mut buffer)?, written.len / STEP);
+            if count == 0 {
+                break;
+            }
+            written.append(&buffer[..count])?;
+            progress(count as u64);
+            if written.len / STEP != step && wake.try_send(()) == Err(TrySendError::Disconnected(())) {
+                break;
+            }
         }
-        written.append(&buffer[..count])?;
-        progress(count as u64);
-    }
+        drop(wake);
+        written.finish().and(syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }
 
 /// Writes `bytes` at `offset`, where the file has nothing yet, and skips the blocks that have only zeros. The caller

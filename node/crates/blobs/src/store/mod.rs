@@ -270,7 +270,7 @@ impl BlobFiles {
         let (small, large): (Vec<_>, Vec<_>) = new.partition(|(_, bytes)| self.goes_into_pack(bytes));
         for group in small.chunks(BLOBS_PER_WRITE) {
             if self.append_packed(group)? {
-                self.sync_packs()?;
+                self.inner.packs.catch_up().map_err(at("sync", self.dir()))?;
             }
         }
         large.into_iter().try_for_each(|(id, bytes)| self.put_alone(id, bytes))

@@ -72,8 +72,12 @@ impl Disk {
     /// The new file gets the permissions and the group of the old one, as if the job had written into that.
     fn replace(&mut self, new: &Path, path: &str, executable: Option<bool>, modified_ns: i64) -> io::Result<()> {
         let place = self.changing(path)?;
+        let is_new = place.symlink_metadata().is_err();
         self.mover.put(new, &place, &|file| {
             touch(file, modified_ns);
+            if is_new {
+                return Ok(());
+            }
             inherit_owners(&place, file);
             inherit_mode(&place, executable, file)
         })

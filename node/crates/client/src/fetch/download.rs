@@ -1,6 +1,7 @@
 //! Copies the contents of files from the daemon into a temporary directory, and checks their hashes. Small files
 //! come together, because a request for each takes longer than writing it.
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -21,6 +22,7 @@ use crate::{Client, segment};
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// With larger responses, both sides would spend their time on getting new memory.
 const BATCH_BYTES: u64 = BATCH_BYTES_MAX as u64 / 4;
+const FILES_PER_THREAD: usize = 64;
 
 /// Writes the small ones of `files`. Returns the others, which the caller must write one by one. These include the
 /// files that are damaged or cannot be written, so that the caller reports the reason.
@@ -42,13 +44,18 @@ pub(super) async fn write_small<'a>(
         // An error comes again with the first single file.
         let Some(body) = read_batch(client, batch).await else { break };
         let Some(contents) = split_blobs(&body).filter(|contents| contents.len() == batch.len()) else { break };
-        for (&file, content) in batch.iter().zip(contents) {
-            if blake3::hash(content).to_hex().as_str() == file.content && write_whole(root, file, content).is_ok() {
-                bar.inc(file.size_bytes);
+        let write = |&(file, content): &(&OutputFile, &[u8])| {
+            blake3::hash(content).to_hex().as_str() == file.content && write_whole(root, file, content).is_ok()
+        };
+        let pairs = Vec::from_iter(batch.iter().copied().zip(contents));
+        let Ok(()) = job_files::in_parallel(&pairs, FILES_PER_THREAD, write, |index, is_written| {
+            if is_written {
+                bar.inc(batch[index].size_bytes);
             } else {
-                left.push(file);
+                left.push(batch[index]);
             }
-        }
+            Ok::<_, Infallible>(())
+        });
         rest = after;
     }
     left.extend(rest);

@@ -37,7 +37,11 @@ pub fn make_room(root: &Path, listed: &str) -> io::Result<PathBuf> {
 
 /// Unlike `create_dir_all`, this does not accept a link to a directory.
 pub fn make_directory(path: &Path) -> io::Result<()> {
-    if is_directory(path) { Ok(()) } else { fs::create_dir(path) }
+    if is_directory(path) {
+        return Ok(());
+    }
+    // Another thread may make it at the same time.
+    fs::create_dir(path).or_else(|error| if is_directory(path) { Ok(()) } else { Err(error) })
 }
 
 pub fn is_directory(path: &Path) -> bool {

@@ -1,6 +1,7 @@
 //! Keeps the record of a directory in the user's cache. It has what fetches have put there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
@@ -19,6 +20,7 @@ use crate::report;
 
 /// Another layout needs another ending.
 const ENDING: &str = "fetched-1";
+const MARKS_PER_THREAD: usize = 256;
 
 /// While it exists, the user's other fetches into the directory wait. A home that cannot be written has no file.
 pub(super) struct FetchTurn(Option<File>);
@@ -37,9 +39,13 @@ impl FetchTurn {
 
     /// Writes the record. Call it last, so that it never has what a power cut takes from the directory.
     pub(super) fn end(self, root: &Path, record: &mut FetchRecord) {
-        for (path, file) in record.changed().take(MARKS_MAX) {
-            marks::write(&root.join(os_path(path)), path, file);
-        }
+        let changed = Vec::from_iter(record.changed().take(MARKS_MAX));
+        let Ok(()) = job_files::in_parallel(
+            &changed,
+            MARKS_PER_THREAD,
+            |(path, file)| marks::write(&root.join(os_path(path)), path, file),
+            |_, ()| Ok::<_, Infallible>(()),
+        );
         let Some(file) = self.0 else { return };
         record.tidy(|path| root.join(os_path(path)).symlink_metadata().is_ok());
         let body = codec::encode_body(record);

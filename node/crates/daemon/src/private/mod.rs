@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use proto::private::shell::Shell;
 use proto::{ContentId, NodeId};
 
 use crate::context::Context;
@@ -35,6 +36,9 @@ pub struct PrivateValues {
     seen_secrets: Mutex<BTreeSet<ContentId>>,
     /// When the shells that were stored recently got their second copy.
     shared: Mutex<BTreeMap<ContentId, Instant>>,
+    /// The bytes of the shell that was read last, and their meaning. It lists all packages of its Python, and each job of
+    /// an array needs it.
+    last_shell: Mutex<Option<(Vec<u8>, Arc<Shell>)>>,
 }
 
 impl PrivateValues {
@@ -47,6 +51,7 @@ impl PrivateValues {
             changing: Default::default(),
             seen_secrets: Mutex::default(),
             shared: Mutex::default(),
+            last_shell: Mutex::default(),
         }
     }
 

@@ -2,6 +2,7 @@
 //! submission from a shell writes to a disk.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proto::ContentId;
@@ -43,18 +44,32 @@ impl PrivateValues {
     /// # Errors
     /// [`NodeError::Invalid`] if the reference does not name a shell of its owner.
     pub async fn shell(&self, reference: &ShellRef) -> Result<Option<Shell>, NodeError> {
+        Ok(self.shared_shell(reference).await?.map(Arc::unwrap_or_clone))
+    }
+
+    /// Like [`Self::shell`], without a copy for the caller.
+    pub(crate) async fn shared_shell(&self, reference: &ShellRef) -> Result<Option<Arc<Shell>>, NodeError> {
         let invalid =
             || NodeError::Invalid(format!("{:?} does not name variables of {}", reference.id, reference.owner.user));
         let id = reference.content_id().ok_or_else(invalid)?;
-        let Some(bytes) = self.fetch(id).await? else { return Ok(None) };
-        let text = bytes.strip_prefix(&[SHELL_MARK]).and_then(|rest| std::str::from_utf8(rest).ok());
-        let shell = text.and_then(from_text::<Shell>).filter(|shell| shell.owner == reference.owner);
-        let shell = shell.ok_or_else(invalid)?;
+        let own = self.files.copy(id);
+        let is_here = own.is_some();
+        let Some(bytes) = (if is_here { own } else { self.fetch(id).await? }) else { return Ok(None) };
+        let shell = self.decode_shell(&bytes).filter(|shell| shell.owner == reference.owner).ok_or_else(invalid)?;
         // The next jobs from this shell need no peer.
-        if self.files.copy(id).is_none() {
+        if !is_here {
             self.store_here(id, bytes).await?;
         }
         Ok(Some(shell))
+    }
+
+    fn decode_shell(&self, bytes: &[u8]) -> Option<Arc<Shell>> {
+        if let Some((_, shell)) = lock(&self.last_shell).as_ref().filter(|(last, _)| last == bytes) {
+            return Some(Arc::clone(shell));
+        }
+        let shell = Arc::new(from_text::<Shell>(std::str::from_utf8(bytes.strip_prefix(&[SHELL_MARK])?).ok()?)?);
+        *lock(&self.last_shell) = Some((bytes.to_vec(), Arc::clone(&shell)));
+        Some(shell)
     }
 
     /// Removes the shells that are not `named`, if these are known. Those of `erased` jobs go even if they are new. Blocks.
@@ -64,6 +79,7 @@ impl PrivateValues {
             if (erased.contains(&id) || self.files.age(id) > UNUSED_KEPT) && self.files.is_shell(id) {
                 self.files.remove(id);
                 lock(&self.shared).remove(&id);
+                *lock(&self.last_shell) = None;
             }
         }
     }

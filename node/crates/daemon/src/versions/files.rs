@@ -51,10 +51,15 @@ impl Versions {
         let (this, key, pattern) = (self.clone(), (path.clone(), pattern.clone()), Pattern::parse(&pattern)?);
         let work = move |report: ProgressSink| {
             blocking(move || {
+                let removals = this.context.blobs.removals();
                 let kept = || this.latest_contents(kind, &name).unwrap_or_default();
                 let imported = this.context.blobs.import(&path, &pattern, kept, |so_far| {
                     report(Progress { bytes_done: so_far.bytes_done, bytes_total: so_far.bytes_total });
                 });
+                if let Ok(manifest) = imported {
+                    this.note_held(manifest, removals);
+                    this.note_check(manifest);
+                }
                 imported.map_err(|error| match error {
                     PackError::Store(error) => error.into(),
                     error => NodeError::Invalid(error.to_string()),
@@ -99,17 +104,29 @@ impl Versions {
         wait: Duration,
     ) -> Result<Polled<()>, NodeError> {
         // A long check can end between two calls, and would then begin again each time.
-        let is_recent = |at: &Instant| at.elapsed() < REPEATED_WITHIN;
-        if !lock(&self.unconfirmed).remove(&manifest).as_ref().is_some_and(is_recent) {
+        if lock(&self.unconfirmed).remove(&manifest).is_none_or(|at| at.elapsed() >= REPEATED_WITHIN) {
             self.held().1.remove(&manifest);
         }
         let polled = self.hold_with(self.context.blob_link.for_copies(), series, manifest, wait).await?;
         if polled != Polled::Done(()) {
-            let mut unconfirmed = lock(&self.unconfirmed);
-            unconfirmed.retain(|_, at| is_recent(at));
-            unconfirmed.insert(manifest, Instant::now());
+            self.note_check(manifest);
         }
         Ok(polled)
+    }
+
+    /// Lets the next call of [`Self::confirm`] take the result of a look at the disk that runs, or has just ended.
+    fn note_check(&self, manifest: ContentId) {
+        let mut unconfirmed = lock(&self.unconfirmed);
+        unconfirmed.retain(|_, at| at.elapsed() < REPEATED_WITHIN);
+        unconfirmed.insert(manifest, Instant::now());
+    }
+
+    /// `removals` is their number from before the files were looked at.
+    fn note_held(&self, manifest: ContentId, removals: u64) {
+        let mut held = self.held();
+        if held.0 == removals {
+            held.1.insert(manifest);
+        }
     }
 
     pub(crate) async fn hold_with(
@@ -129,10 +146,7 @@ impl Versions {
             let files = link.fetch_manifest(manifest, &this.context.event_loop.providers().await?).await?;
             this.note_if_save(&series, manifest);
             this.fetch(&link, &series, (manifest, Arc::new(files)), report).await?;
-            let mut held = this.held();
-            if held.0 == removals {
-                held.1.insert(manifest);
-            }
+            this.note_held(manifest, removals);
             Ok(())
         };
         self.fetches.poll(manifest, wait, work).await

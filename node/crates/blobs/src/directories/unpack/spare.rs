@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use proto::Manifest;
@@ -31,6 +31,8 @@ const FREE_FILES: u32 = 8;
 /// them. These are the bounds of that time.
 const WORTH_MIN: Duration = Duration::from_millis(3);
 const WORTH_MAX: Duration = Duration::from_millis(12);
+/// A job waits for a directory at most as long as this number of copies would take.
+const PATIENCE_COPIES_MAX: usize = 3;
 /// Further directories, and those beyond the limit of bytes, stay only as long as the short jobs of an array need them.
 const SPARE_MAX: usize = 16;
 const SURPLUS_KEPT: Duration = Duration::from_secs(5);
@@ -57,7 +59,10 @@ struct DirectoryList {
     lent: BTreeMap<PathBuf, LentDirectory>,
     /// From oldest to newest.
     idle: Vec<SpareDirectory>,
-    root: Weak<SpareRoot>,
+    /// It stays between the jobs of an array, when no directory may be idle.
+    root: Option<Arc<SpareRoot>>,
+    /// How long jobs have waited for directories since one of them has made a copy instead.
+    waited: Duration,
     /// The duration of the last search for processes.
     search_time: Duration,
 }
@@ -117,6 +122,17 @@ impl CopySize {
 impl DirectoryList {
     fn is_worth_keeping(&self, copy_time: Duration) -> bool {
         copy_time >= (2 * self.search_time).clamp(WORTH_MIN, WORTH_MAX)
+    }
+
+    /// The time that copies of the lent directories of this work would take. With each further one, a slow disk has more
+    /// to write, and so delays the ends of jobs even more. `None` if no directory is about to return.
+    fn patience(&self, checkout: &Checkout) -> Option<Duration> {
+        let returns = |it: &&LentDirectory| {
+            it.may_be_kept && it.checkout.is_of_same_work(checkout) && self.is_worth_keeping(it.size.time)
+        };
+        let lent = || self.lent.values().filter(returns);
+        let patience: Duration = lent().map(|it| it.size.time).take(PATIENCE_COPIES_MAX).sum();
+        lent().any(|it| it.ended.is_some_and(|ended| ended.elapsed() < patience)).then_some(patience)
     }
 
     fn copy_time(&self, works: &[PathBuf]) -> Duration {
@@ -257,9 +273,9 @@ impl BlobStore {
         parent: &Path,
     ) -> io::Result<SpareDirectory> {
         let all = &self.directories.spare;
-        let root = lock(&all.list).root.upgrade();
+        let root = lock(&all.list).root.clone();
         let root = root.map_or_else(|| SpareRoot::create(parent).map(Arc::new), Ok)?;
-        lock(&all.list).root = Arc::downgrade(&root);
+        lock(&all.list).root = Some(Arc::clone(&root));
         let dir = RemovedOnDrop(root.dir.0.join(format!("{:016x}", rand::random::<u64>())));
         fs::rename(work, &dir.0)?;
         tree.restore(&dir.0, &root.model, &all.watches)?;
@@ -285,7 +301,8 @@ impl BlobStore {
     }
 
     /// The directory of a job becomes spare when the end of that job is durable, which is a moment after its slot has
-    /// become free. So this waits for such a directory, but not longer than a copy would take.
+    /// become free. So this waits for such a directory, until the waits of all jobs add up to [`DirectoryList::patience`]. A long
+    /// array so gets one more directory than it has slots, and then waits no more.
     fn wait_for_spare(&self, files: &Arc<Manifest>, checkout: &Checkout) -> Option<SpareDirectory> {
         let all = &self.directories.spare;
         let mut list = lock(&all.list);
@@ -295,12 +312,13 @@ impl BlobStore {
             if let Some(at) = same.or_else(|| list.idle.iter().rposition(fits)) {
                 return Some(list.idle.remove(at));
             }
-            let is_coming = |it: &&LentDirectory| {
-                it.may_be_kept && it.checkout.is_of_same_work(checkout) && list.is_worth_keeping(it.size.time)
+            let Some(wait) = list.patience(checkout)?.checked_sub(list.waited) else {
+                list.waited = Duration::ZERO;
+                return None;
             };
-            let ends = list.lent.values().filter(is_coming).filter_map(|it| Some(it.ended? + it.size.time));
-            let wait = ends.max()?.checked_duration_since(Instant::now())?;
+            let began = Instant::now();
             list = all.returned.wait_timeout(list, wait).unwrap_or_else(PoisonError::into_inner).0;
+            list.waited += began.elapsed();
         }
     }
 
@@ -308,7 +326,7 @@ impl BlobStore {
     #[must_use]
     pub fn has_spare(&self) -> bool {
         let list = lock(&self.directories.spare.list);
-        !list.idle.is_empty() || !list.lent.is_empty()
+        list.root.is_some() || !list.idle.is_empty() || !list.lent.is_empty()
     }
 
     /// Removes the spare directories that are old, and the oldest ones beyond `bytes_max`. Call it every few seconds.
@@ -325,8 +343,10 @@ impl BlobStore {
         };
         let going: Vec<_> = list.idle.extract_if(.., must_go).collect();
         let gone: Vec<_> = list.lent.extract_if(.., |work, _| !work.parent().is_some_and(Path::exists)).collect();
+        let is_unused = list.idle.is_empty();
+        let root = list.root.take_if(|_| is_unused);
         drop(list);
-        drop((going, gone));
+        drop((going, gone, root));
         self.directories.spare.watches.read_events();
         self.directories.reads.read_events();
         self.save_stamps();
@@ -356,7 +376,7 @@ impl BlobStore {
     pub fn remove_spare(&self) {
         let mut list = lock(&self.directories.spare.list);
         list.lent.values_mut().for_each(|it| it.may_be_kept = false);
-        let going = std::mem::take(&mut list.idle);
+        let going = (std::mem::take(&mut list.idle), list.root.take());
         drop(list);
         drop(going);
     }

@@ -30,6 +30,8 @@ pub(crate) const PACKED_MAX: u64 = 16 << 10;
 const FULL: u32 = 8 << 20;
 /// Number of packs that may wait for a sync, because whoever needs one waits for them all.
 const UNSYNCED_MAX: usize = 4;
+/// The same while a sync runs.
+const BEHIND_MAX: usize = 3 * UNSYNCED_MAX;
 /// Number of packs that stay open for reading.
 const READERS_MAX: usize = 32;
 /// The many blobs of one directory share a look at the stat of their pack.
@@ -312,6 +314,15 @@ impl Packs {
     /// Makes all blobs durable. Callers that wait share the next sync. The blobs of a failed one are no longer here.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.sync_in(&lock(&self.syncing))
+    }
+
+    /// Call it when [`Self::append`] says so. While one writer waits for the disk, the others go on.
+    pub(crate) fn catch_up(&self) -> io::Result<()> {
+        match self.syncing.try_lock() {
+            Ok(turn) => self.sync_in(&turn),
+            Err(_) if lock(&self.state).open.len() <= BEHIND_MAX => Ok(()),
+            Err(_) => self.sync(),
+        }
     }
 
     pub(crate) fn promise(&self) {

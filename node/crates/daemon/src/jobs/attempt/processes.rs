@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use job_files::processes::{ProcessVariables, lock_limit};
@@ -67,6 +67,8 @@ pub struct SocketPeer {
     pid: Option<u32>,
     /// A descriptor of the process. Unlike the process ID, it cannot refer to a later process. Requires Linux 6.5.
     handle: Result<OwnedFd, Errno>,
+    /// The first answer of [`JobProcesses::is_from_job`].
+    is_from_job: OnceLock<bool>,
 }
 
 impl RunningJob {
@@ -80,7 +82,8 @@ impl SocketPeer {
     #[must_use]
     pub fn of_process(uid: u32, pid: Option<u32>) -> Self {
         let open = |pid| rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty());
-        Self { uid, pid, handle: pid.and_then(exec::process::raw_pid).map_or(Err(Errno::SRCH), open) }
+        let handle = pid.and_then(exec::process::raw_pid).map_or(Err(Errno::SRCH), open);
+        Self { uid, pid, handle, is_from_job: OnceLock::new() }
     }
 
     /// # Errors
@@ -88,7 +91,7 @@ impl SocketPeer {
     pub fn of(stream: &UnixStream) -> io::Result<Self> {
         let who = stream.peer_cred()?;
         let pid = who.pid().and_then(|pid| u32::try_from(pid).ok()).filter(|&pid| pid > 0);
-        Ok(Self { uid: who.uid(), pid, handle: peer_handle(stream.as_raw_fd()) })
+        Ok(Self { uid: who.uid(), pid, handle: peer_handle(stream.as_raw_fd()), is_from_job: OnceLock::new() })
     }
 
     /// Whether this node lacks the open files with which it would look at the process.
@@ -178,7 +181,8 @@ impl JobProcesses {
         let own = rustix::process::getuid();
         let Some(pid) = peer.pid.filter(|_| own.is_root() || peer.uid == own.as_raw()) else { return false };
         let runner = lock(&self.known).runner;
-        peer.has_ended() || tag_of(pid).is_some() || ancestors(pid).any(|process| Some(process) == runner)
+        let look = || tag_of(pid).is_some() || ancestors(pid).any(|process| Some(process) == runner);
+        peer.has_ended() || *peer.is_from_job.get_or_init(look)
     }
 
     /// Whether any job on this machine has started the process. The processes of a container may have other ancestors

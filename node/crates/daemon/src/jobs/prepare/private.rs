@@ -1,6 +1,7 @@
 //! Fetches the private values of a job: its secrets, and the variables of its user's shell.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use proto::GroupSpec;
 use proto::model::job::StartFailure;
@@ -25,7 +26,7 @@ const IMPORT_PATH: &str = "PYTHONPATH";
 
 pub(crate) struct JobValues {
     pub(crate) secrets: Variables,
-    shell: Option<Shell>,
+    shell: Option<Arc<Shell>>,
 }
 
 impl JobValues {
@@ -122,11 +123,11 @@ async fn secrets(jobs: &Jobs, run: &LocalAttempt) -> Result<Variables, StartFail
     Ok(values)
 }
 
-async fn shell(jobs: &Jobs, spec: &GroupSpec, reference: &ShellRef) -> Result<Shell, StartFailure> {
+async fn shell(jobs: &Jobs, spec: &GroupSpec, reference: &ShellRef) -> Result<Arc<Shell>, StartFailure> {
     if reference.owner.user != spec.user {
         return Err(StartFailure::System(format!("its variables belong to {}; submit it again", reference.owner.user)));
     }
-    match jobs.private.shell(reference).await {
+    match jobs.private.shared_shell(reference).await {
         Ok(Some(shell)) => Ok(shell),
         Ok(None) => match reference.content_id() {
             Some(id) if jobs.private.is_lost(id).await => {
