@@ -382,6 +382,19 @@ class TwoNodes(Lab):
         self.assertTrue(1.5 * bob < ada, (bob, ada))
 
     @pytest.mark.gate
+    def test_tokens_end_with_the_token_that_has_made_them(self):
+        self.add_token("laptop", user="bob")
+        for name, maker in ("child", "laptop"), ("grandchild", "child"), ("sibling", "bob"):
+            self.tokens[name] = self.cli("token", "create", name, who=maker).strip()
+        self.assertEqual(self.get("/whoami", who="grandchild")["user"]["name"], "bob")
+        said = self.cli("token", "revoke", "laptop", who="bob")
+        self.assertRegex(said, "tokens that end with it: (grand)?child of bob, (grand)?child of bob")
+        self.sync()
+        statuses = [self.send("GET", "/whoami", who=name, node="two")[0] for name in ("child", "grandchild", "sibling")]
+        self.assertEqual(statuses, [401, 401, 200])
+        self.assertEqual({token["name"] for token in self.get("/tokens", who="bob")["tokens"]}, {"bob", "sibling"})
+
+    @pytest.mark.gate
     def test_tokens_end_everywhere_and_the_audit_says_who_did_what(self):
         self.tokens["ci"] = token = self.cli("token", "create", "ci", "--project", "secret", who="bob").strip()
         self.add_token("short", user="bob", ttl_s=1)

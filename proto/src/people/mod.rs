@@ -63,6 +63,9 @@ pub struct Token {
     /// Whether it may set and use the secrets of its user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secrets: bool,
+    /// The hash of the token with which it was created. It ends with that one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
 }
 
 /// The name of a document. Things that people change independently have separate documents.
@@ -209,7 +212,24 @@ impl Policy {
     /// The token with this hash, unless it has expired or was revoked.
     #[must_use]
     pub fn token(&self, hash: &str, now_unix_ms: u64) -> Option<&Token> {
-        self.tokens.get(hash).filter(|token| now_unix_ms < token.expires_unix_ms)
+        let (_, first) = self.token_and_parents(hash).last()?;
+        self.tokens.get(hash).filter(|token| now_unix_ms < token.expires_unix_ms && first.parent.is_none())
+    }
+
+    /// The tokens that end with the chosen ones, because they were created with them, also through further tokens.
+    pub fn tokens_made_with(
+        &self,
+        is_chosen: impl Fn(&str, &Token) -> bool,
+    ) -> impl Iterator<Item = (&String, &Token)> {
+        self.tokens.iter().filter(move |(hash, token)| {
+            !is_chosen(hash, token) && self.token_and_parents(hash).any(|(hash, token)| is_chosen(hash, token))
+        })
+    }
+
+    /// It stops before a token that has been revoked.
+    fn token_and_parents(&self, hash: &str) -> impl Iterator<Item = (&String, &Token)> {
+        let parent = |(_, token): &(&String, &Token)| self.tokens.get_key_value(token.parent.as_ref()?);
+        std::iter::successors(self.tokens.get_key_value(hash), parent).take(self.tokens.len())
     }
 }
 

@@ -106,6 +106,27 @@ fn a_token_works_until_it_expires_or_is_revoked() {
 }
 
 #[test]
+fn a_token_ends_with_the_one_that_has_made_it() {
+    let mut policy = Policy::default();
+    let tokens = [("first", "null"), ("child", r#""first""#), ("grandchild", r#""child""#), ("other", "null")];
+    for (hash, parent) in tokens.into_iter().chain([("circle", r#""circle""#)]) {
+        let text = format!(
+            r#"{{"name":"ci","user":"ada","project":null,"scope":"admin","created_by":"ada","created_unix_ms":1,
+            "expires_unix_ms":9,"parent":{parent}}}"#
+        );
+        policy.apply(&Key::Token(hash).name(), Some(&text));
+    }
+    let valid = |policy: &Policy| tokens.map(|(hash, _)| policy.token(hash, 8).is_some());
+    assert_eq!(valid(&policy), [true; 4]);
+    assert!(policy.token("circle", 8).is_none());
+    let made = Vec::from_iter(policy.tokens_made_with(|hash, _| hash == "first").map(|(hash, _)| hash.as_str()));
+    assert_eq!(made, ["child", "grandchild"]);
+    // A node that was cut off may have made the others, so that the revocation does not name them.
+    policy.apply(&Key::Token("first").name(), None);
+    assert_eq!(valid(&policy), [false, false, false, true]);
+}
+
+#[test]
 fn the_lower_of_two_quotas_counts() {
     let policy = policy(&[
         ("user/ada", r#"{"quota":{"cpu_milli":4000,"gpus":0,"queued":10}}"#),

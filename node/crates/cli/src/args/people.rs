@@ -196,7 +196,7 @@ pub enum TokenCommand {
     /// List the tokens that you manage
     #[command(after_help = "EXAMPLES:\n  fnode token list\n  fnode token list --json")]
     List,
-    /// Revoke a token on all nodes, with the sessions that were begun with it
+    /// Revoke a token on all nodes, with the sessions and tokens that were made with it
     #[command(after_help = "EXAMPLES:\n  fnode token revoke ci\n  fnode token revoke 3fa9c1d27b40")]
     Revoke {
         /// Id or name of the token

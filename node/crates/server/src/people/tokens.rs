@@ -9,7 +9,7 @@ use api::people::{NewToken, TokenInfo, TokenList, TokenRequest};
 use api::submit::check_project;
 use axum::Json;
 use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::people::{AccessError, Actor, Key, TOKEN_PREFIX, Token, token_hash};
+use proto::people::{AccessError, Actor, Key, Policy, TOKEN_PREFIX, Token, token_hash};
 
 use super::users::is_added;
 use super::{Edit, check_count, check_text, delete_ended, set, unset};
@@ -30,7 +30,7 @@ const TOKENS_MAX: usize = 10_000;
 const NAMED_MAX: usize = 20;
 
 fn info(hash: &str, token: &Token) -> TokenInfo {
-    let Token { name, user, project, scope, created_by, created_unix_ms, expires_unix_ms, secrets } = token.clone();
+    let Token { name, user, project, scope, created_by, created_unix_ms, expires_unix_ms, secrets, .. } = token.clone();
     let (id, scope) = (id_of(hash).to_owned(), scope.into());
     TokenInfo { id, name, user, project, scope, created_by, created_unix_ms, expires_unix_ms, secrets }
 }
@@ -119,8 +119,8 @@ fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
         return Err(ErrorBody::bad_input("a token that only reads cannot use secrets", "use --scope write").into());
     }
     let expires_unix_ms = rights.token().map_or(u64::MAX, |parent| parent.expires_unix_ms).min(now + ttl_s * 1_000);
-    let created_by = actor.user.clone();
-    Ok(Token { name: request.name, user, project, scope, created_by, created_unix_ms: now, expires_unix_ms, secrets })
+    let (name, created_by, parent) = (request.name, actor.user.clone(), rights.token_hash().map(str::to_owned));
+    Ok(Token { name, user, project, scope, created_by, created_unix_ms: now, expires_unix_ms, secrets, parent })
 }
 
 /// Jobs and tokens with a lower scope do not manage tokens.
@@ -137,32 +137,51 @@ pub(crate) async fn revoke(
     check_manages_tokens(&rights.actor)?;
     let edit = Edit::begin(&node, &rights).await?;
     let found = managed(&edit.rights).find(|(hash, _)| id_of(hash) == id);
-    let Some((event, token)) = found.map(|(hash, token)| (unset(Key::Token(hash)), token.clone())) else {
+    let Some((revoked, token)) = found.map(|(hash, token)| (hash.clone(), token.clone())) else {
         // The text could be a token itself, which must not appear in messages.
         return Err(ErrorBody::not_found("you have no token with this id", "see fnode token list").into());
     };
     rights.note_project(token.project.as_deref().unwrap_or_default());
+    let (mut hashes, names) = descendants(&edit.rights.policy, |hash, _| hash == revoked);
+    hashes.push(revoked);
+    let events = hashes.iter().map(|hash| unset(Key::Token(hash))).collect();
+    let ids = hashes.iter().map(|hash| id_of(hash).to_owned()).collect();
     let unknown = |_| "; what was made with it cannot be listed now".to_owned();
-    let made = made_with(&node, features.services, id.clone()).await.unwrap_or_else(unknown);
+    let made = made_with(&node, features.services, ids).await.unwrap_or_else(unknown);
+    let made = describe(("tokens that end with it", names)) + &made;
     made.split("; ").skip(1).for_each(|effect| preview::effect(effect.to_owned()));
     preview::end()?;
-    let mut done = edit.finish(vec![event], "remove", format!("token {id} of {} was revoked", token.user)).await?;
+    let mut done = edit.finish(events, "remove", format!("token {id} of {} was revoked", token.user)).await?;
     done.0.done += &made;
     Ok(done)
 }
 
-/// Describes the work that comes from a token and outlives it.
-async fn made_with(node: &NodeHandle, services: &'static dyn ServicesFeature, id: String) -> Result<String, ApiError> {
+/// The hashes of the tokens that end with the chosen ones, and their names for people.
+pub(super) fn descendants(policy: &Policy, is_chosen: impl Fn(&str, &Token) -> bool) -> (Vec<String>, Vec<String>) {
+    policy.tokens_made_with(is_chosen).map(|(hash, it)| (hash.clone(), format!("{} of {}", it.name, it.user))).unzip()
+}
+
+/// Describes the work that comes from these tokens and outlives them.
+async fn made_with(
+    node: &NodeHandle,
+    services: &'static dyn ServicesFeature,
+    ids: BTreeSet<String>,
+) -> Result<String, ApiError> {
     let unfinished = node.jobs().unfinished().await?;
     let running = unfinished.running.iter().map(|(job, spec)| (job.group, spec));
     let all = running.chain(unfinished.waiting.iter().map(|(group, spec, _)| (*group, spec)));
     let jobs: BTreeSet<String> = all
-        .filter(|(_, spec)| token_of(spec) == Some(id.as_str()))
+        .filter(|(_, spec)| token_of(spec).is_some_and(|id| ids.contains(id)))
         .map(|(group, spec)| if spec.name.is_empty() { group.to_string() } else { format!("{group} ({})", spec.name) })
         .collect();
     let node = node.clone();
     let (schedules, services) = blocking(move || {
-        Ok::<_, NodeError>((crate::schedules::made_with(&node, &id)?, services.made_with(&node, &id)?))
+        let mut found = (Vec::new(), Vec::new());
+        for id in &ids {
+            found.0.extend(crate::schedules::made_with(&node, id)?);
+            found.1.extend(services.made_with(&node, id)?);
+        }
+        Ok::<_, NodeError>(found)
     })
     .await?;
     let kinds = [
@@ -170,12 +189,15 @@ async fn made_with(node: &NodeHandle, services: &'static dyn ServicesFeature, id
         ("services that stay until you remove them", services),
         ("jobs that continue until you stop them", jobs.into_iter().collect()),
     ];
-    let describe = |(what, names): (&str, Vec<String>)| {
-        let named = names[..names.len().min(NAMED_MAX)].join(", ");
-        match names.len().saturating_sub(NAMED_MAX) {
-            0 => format!("; {what}: {named}"),
-            more => format!("; {what}: {named} and {more} more"),
-        }
-    };
-    Ok(kinds.into_iter().filter(|(_, names)| !names.is_empty()).map(describe).collect())
+    Ok(kinds.into_iter().map(describe).collect())
+}
+
+/// Continues the sentence about a revocation. Empty without names.
+fn describe((what, names): (&str, Vec<String>)) -> String {
+    let named = names[..names.len().min(NAMED_MAX)].join(", ");
+    match names.len().saturating_sub(NAMED_MAX) {
+        _ if names.is_empty() => String::new(),
+        0 => format!("; {what}: {named}"),
+        more => format!("; {what}: {named} and {more} more"),
+    }
 }

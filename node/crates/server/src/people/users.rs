@@ -179,6 +179,10 @@ pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Pa
     let mut events: Vec<_> = tokens.map(|(hash, _)| unset(Key::Token(hash))).collect();
     let projects = policy.members.iter().filter(|(_, members)| members.contains_key(&name));
     preview::effect(format!("user {name} loses {}, and all secrets", preview::counted(events.len(), "token")));
+    let (made, made_names) = super::tokens::descendants(&policy, |_, token| token.user == name);
+    events.extend(made.iter().map(|hash| unset(Key::Token(hash))));
+    let verbs = ["was made with one of them, and ends too", "were made with them, and end too"];
+    preview::effect_on(&made_names, "token", verbs);
     let names = Vec::from_iter(projects.clone().map(|(project, _)| project.clone()));
     preview::effect_on(&names, "project", ["loses this member", "lose this member"]);
     note_remaining_work(&node, &name)?;

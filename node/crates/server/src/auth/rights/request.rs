@@ -136,6 +136,10 @@ impl Rights {
         self.policy.token(self.token.as_ref()?, unix_ms())
     }
 
+    pub(crate) fn token_hash(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+
     pub(crate) fn is_admin(&self) -> bool {
         self.policy.check_admin(&self.actor).is_ok()
     }
