@@ -17,6 +17,7 @@ use crate::directories::scan::{DirScan, PackProgress, has_writer};
 use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{Rules, WalkedEntry, kind_of};
 use crate::error::{BlobError, PackError};
+use crate::store::batch::IngestBatch;
 use crate::store::ingest::open_listed;
 use job_files::{Stamp, now_ns};
 
@@ -104,7 +105,8 @@ impl BlobStore {
         let need =
             listing.scan.recall(known.trusted_in(&listing.root), |id, size| kept.contains(&id) || self.renew(id, size));
         drop(self.inner.space.reserve(self.dir(), need)?);
-        let read = listing.read(|path, _| self.ingest(path), progress);
+        let batch = IngestBatch::new(self);
+        let read = listing.read(|path, _| batch.ingest(path), progress).and(batch.finish().map_err(PackError::Store));
         if !listing.scan.unread.is_empty() {
             let _ = listing.scan.cache.save(self, &listing.root);
         }

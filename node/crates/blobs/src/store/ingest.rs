@@ -67,11 +67,16 @@ impl BlobFiles {
         path: &Path,
         open: impl Fn() -> io::Result<File>,
     ) -> Result<(Stamp, ContentId), BlobError> {
-        read_unchanged(path, open, |file, size| self.take_in(file, size, path))
+        read_unchanged(path, open, |file, size| self.take_in((file, size), path, |bytes| self.put_bytes(&bytes)))
     }
 
-    /// Stores `size` bytes of `file`. Returns `None` if the file has another length.
-    fn take_in(&self, file: &mut File, size: u64, path: &Path) -> Result<Option<ContentId>, BlobError> {
+    /// Stores `size` bytes of `file`, with `put` unless it is large. Returns `None` if the file has another length.
+    pub(super) fn take_in(
+        &self,
+        (file, size): (&mut File, u64),
+        path: &Path,
+        put: impl Fn(Vec<u8>) -> Result<ContentId, BlobError>,
+    ) -> Result<Option<ContentId>, BlobError> {
         if size > WHOLE_MAX {
             return self.take_in_large(file, size, path);
         }
@@ -80,7 +85,7 @@ impl BlobFiles {
         if bytes.len() as u64 != size {
             return Ok(None);
         }
-        self.put_bytes(&bytes).map(Some)
+        put(bytes).map(Some)
     }
 
     /// Copies the file while calculating its hash. If the file system can share the disk blocks, only calculates the

@@ -12,6 +12,7 @@
 //! decide which blobs to keep.
 
 pub(crate) mod adopt;
+pub(crate) mod batch;
 pub(crate) mod checkpoints;
 pub(crate) mod damage;
 pub(crate) mod durable;

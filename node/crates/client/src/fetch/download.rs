@@ -1,8 +1,9 @@
 //! Copies the contents of files from the daemon into a temporary directory, and checks their hashes. Small files
 //! come together, because a request for each takes longer than writing it.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
@@ -87,12 +88,6 @@ pub(super) async fn write(
         Ok(created) => created,
         Err(error) => return Ok(Err(error)),
     };
-    if copy_from_store(client, file, &to, bar).await {
-        return Ok(Ok(true));
-    }
-    if let Err(error) = to.set_len(0) {
-        return Ok(fs::remove_file(path).and(Err(error)));
-    }
     let route = format!("/blobs/{}", segment(&file.content));
     let mut body = match Download::open(client, &route).await {
         // The daemon has just set a damaged copy aside.
@@ -115,20 +110,46 @@ pub(super) async fn write(
     Ok(if is_intact { Ok(true) } else { fs::remove_file(path).map(|()| false) })
 }
 
-/// The account of the node needs no socket in between. After any failure, the request to the daemon finds the cause.
-async fn copy_from_store(client: &mut Client, file: &OutputFile, to: &File, bar: &ProgressBar) -> bool {
-    let (Ok(content), Ok(to)) = (file.content.parse(), to.try_clone()) else { return false };
-    let store = local::home::Home::new(client.home()).blobs();
-    let before = bar.position();
+/// Copies large files straight from the store, several at a time. The account of the node needs no socket in between. Returns
+/// the others, and those that have failed. For these, the request to the daemon finds the cause.
+pub(super) async fn copy_from_store<'a>(
+    client: &Client,
+    root: &Path,
+    files: Vec<&'a OutputFile>,
+    bar: &ProgressBar,
+) -> Vec<&'a OutputFile> {
+    // Small blobs may have no file of their own.
+    let (files, mut left): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.size_bytes > SMALL_BYTES_MAX);
+    if files.is_empty() {
+        return left;
+    }
+    let (store, root, bar) = (local::home::Home::new(client.home()).blobs(), root.to_owned(), bar.clone());
+    let wanted = Vec::from_iter(files.iter().copied().cloned());
     let (done, copied) = tokio::sync::oneshot::channel();
-    let progress = bar.clone();
     // After Ctrl-C the command ends at once. It would wait for a blocking task of the runtime, but not for a thread.
     std::thread::spawn(move || {
-        done.send(blobs::export_blob(&store, content, &to, |bytes| progress.inc(bytes))).is_ok()
+        let (mut copied, before) = (BTreeSet::new(), bar.position());
+        let copy = |file: &OutputFile| export(&store, &root, file, &bar);
+        let Ok(()) = job_files::in_parallel(&wanted, 1, copy, |index, is_copied| {
+            copied.extend(is_copied.then_some(index));
+            Ok::<_, Infallible>(())
+        });
+        bar.set_position(before + copied.iter().map(|&index| wanted[index].size_bytes).sum::<u64>());
+        done.send(copied).is_ok()
     });
-    let is_copied = matches!(copied.await, Ok(Ok(true)));
+    let copied = copied.await.unwrap_or_default();
+    left.extend(files.into_iter().enumerate().filter(|(index, _)| !copied.contains(index)).map(|(_, file)| file));
+    left
+}
+
+/// Leaves the complete file, or none.
+fn export(store: &Path, root: &Path, file: &OutputFile, bar: &ProgressBar) -> bool {
+    let (Ok(content), Ok(path)) = (file.content.parse(), make_room(root, &file.path)) else { return false };
+    let Ok(to) = create(&path, file.executable) else { return false };
+    let is_copied = matches!(blobs::export_blob(store, content, &to, |bytes| bar.inc(bytes)), Ok(true));
     if !is_copied {
-        bar.set_position(before);
+        // If it stays, the next attempt to create it reports that.
+        let _ = fs::remove_file(path);
     }
     is_copied
 }

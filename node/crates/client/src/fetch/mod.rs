@@ -10,7 +10,7 @@ use proto::ByteSize;
 use proto::directory::{MODES_FILE, is_in_repository};
 use serde::Serialize;
 
-use self::download::{write, write_small};
+use self::download::{copy_from_store, write, write_small};
 use self::merge::Merge;
 use self::place::{Aside, file_error};
 use crate::connection::restarts::RestartWait;
@@ -150,7 +150,8 @@ pub async fn copy(
     let bar = bar("fetching", is_quiet);
     bar.set_length(outputs.total_bytes);
     let files = outputs.files.iter().filter(|file| file.kind == OutputKind::File);
-    for file in write_small(client, &root, files, &bar).await {
+    let large = write_small(client, &root, files, &bar).await;
+    for file in copy_from_store(client, &root, large, &bar).await {
         let mut written = write(client, &root, file, &bar).await?;
         // The daemon removes a damaged copy, and fetches the file from another node.
         if matches!(written, Ok(false)) {

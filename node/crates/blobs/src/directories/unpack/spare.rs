@@ -33,6 +33,8 @@ const WORTH_MIN: Duration = Duration::from_millis(3);
 const WORTH_MAX: Duration = Duration::from_millis(12);
 /// A job waits for a directory at most as long as this number of copies would take.
 const PATIENCE_COPIES_MAX: usize = 3;
+/// Up to this number of returning directories, the waits of all jobs count together.
+const RESERVE_MAX: usize = 2;
 /// Further directories, and those beyond the limit of bytes, stay only as long as the short jobs of an array need them.
 const SPARE_MAX: usize = 16;
 const SURPLUS_KEPT: Duration = Duration::from_secs(5);
@@ -124,15 +126,21 @@ impl DirectoryList {
         copy_time >= (2 * self.search_time).clamp(WORTH_MIN, WORTH_MAX)
     }
 
-    /// The time that copies of the lent directories of this work would take. With each further one, a slow disk has more
-    /// to write, and so delays the ends of jobs even more. `None` if no directory is about to return.
-    fn patience(&self, checkout: &Checkout) -> Option<Duration> {
+    /// How much longer a job waits for a directory, after its `own` wait so far. `None` if none is about to return.
+    ///
+    /// The limit is the time that copies of the lent directories would take. With each further one, a slow disk has more to
+    /// write, and so delays the ends of jobs even more.
+    fn patience(&self, checkout: &Checkout, own: Duration) -> Option<Duration> {
         let returns = |it: &&LentDirectory| {
             it.may_be_kept && it.checkout.is_of_same_work(checkout) && self.is_worth_keeping(it.size.time)
         };
         let lent = || self.lent.values().filter(returns);
-        let patience: Duration = lent().map(|it| it.size.time).take(PATIENCE_COPIES_MAX).sum();
-        lent().any(|it| it.ended.is_some_and(|ended| ended.elapsed() < patience)).then_some(patience)
+        let limit: Duration = lent().map(|it| it.size.time).take(PATIENCE_COPIES_MAX).sum();
+        match lent().filter(|it| it.ended.is_some_and(|ended| ended.elapsed() < limit)).count() {
+            0 => None,
+            1..=RESERVE_MAX => Some(limit.saturating_sub(self.waited)),
+            _ => Some(limit.saturating_sub(own)),
+        }
     }
 
     fn copy_time(&self, works: &[PathBuf]) -> Duration {
@@ -219,11 +227,18 @@ impl BlobStore {
         list.lent.values().filter(|lent| lent.ended.is_none()).map(|lent| lent.checkout.clone()).collect()
     }
 
-    /// Whether [`Self::keep_spare`] would keep these directories.
+    /// Whether [`Self::keep_spare`] would keep these directories, and the next job may wait for that. Otherwise further
+    /// ones can share its search for processes.
     #[must_use]
-    pub fn is_worth_keeping(&self, works: &[PathBuf]) -> bool {
+    pub fn is_awaited(&self, works: &[PathBuf]) -> bool {
         let list = lock(&self.directories.spare.list);
+        let has_twin = |lent: &LentDirectory| {
+            list.idle
+                .iter()
+                .any(|it| Arc::ptr_eq(&it.tree.files, &lent.tree.files) && it.checkout.is_of_same_work(&lent.checkout))
+        };
         list.is_worth_keeping(list.copy_time(works))
+            && !works.iter().filter_map(|work| list.lent.get(work)).all(has_twin)
     }
 
     /// Whether a copy of `work` takes so long that the next job should rather get this directory at once.
@@ -237,7 +252,10 @@ impl BlobStore {
         let all = &self.directories.spare;
         let began = Instant::now();
         let name = works.first().and_then(|work| work.file_name()?.to_str());
-        let open = name.filter(|_| self.is_worth_keeping(works) && shows_changes(parent)).map(job_files::WaysIn::below);
+        let list = lock(&all.list);
+        let is_worth_keeping = list.is_worth_keeping(list.copy_time(works));
+        drop(list);
+        let open = name.filter(|_| is_worth_keeping && shows_changes(parent)).map(job_files::WaysIn::below);
         let mut list = lock(&all.list);
         // Without a new measurement, one slow search would count for ever.
         list.search_time = if open.is_some() { began.elapsed() } else { list.search_time / 2 };
@@ -301,18 +319,18 @@ impl BlobStore {
     }
 
     /// The directory of a job becomes spare when the end of that job is durable, which is a moment after its slot has
-    /// become free. So this waits for such a directory, until the waits of all jobs add up to [`DirectoryList::patience`]. A long
-    /// array so gets one more directory than it has slots, and then waits no more.
+    /// become free. So this waits for such a directory, until the waits of all jobs add up to a few copies. A long array so
+    /// gets up to two more directories than it has slots, and then hardly waits.
     fn wait_for_spare(&self, files: &Arc<Manifest>, checkout: &Checkout) -> Option<SpareDirectory> {
         let all = &self.directories.spare;
-        let mut list = lock(&all.list);
+        let (mut list, first) = (lock(&all.list), Instant::now());
         loop {
             let fits = |it: &SpareDirectory| it.checkout.is_of_same_work(checkout) && is_alike(&it.tree.files, files);
             let same = list.idle.iter().rposition(|it| Arc::ptr_eq(&it.tree.files, files) && fits(it));
             if let Some(at) = same.or_else(|| list.idle.iter().rposition(fits)) {
                 return Some(list.idle.remove(at));
             }
-            let Some(wait) = list.patience(checkout)?.checked_sub(list.waited) else {
+            let Some(wait) = list.patience(checkout, first.elapsed()).filter(|wait| !wait.is_zero()) else {
                 list.waited = Duration::ZERO;
                 return None;
             };
@@ -401,4 +419,35 @@ fn shows_changes(dir: &Path) -> bool {
     rustix::fs::statfs(dir).is_ok_and(|it| LOCAL.contains(&(it.f_type as u32)))
         && job_files::times_show_writes(dir)
         && dir.metadata().is_ok_and(|meta| meta.ctime_nsec() != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// A copy of each directory takes an hour, and jobs have waited for one hour.
+    fn patience(running: usize, ended: usize) -> Option<Duration> {
+        let lent = |number| LentDirectory {
+            tree: JobTree::default(),
+            checkout: Checkout::default(),
+            size: CopySize { time: HOUR, bytes: 1 },
+            ended: (number < ended).then(Instant::now),
+            may_be_kept: true,
+            saved_stamps: None,
+            differences: None,
+        };
+        let lent = (0..running + ended).map(|number| (number.to_string().into(), lent(number))).collect();
+        DirectoryList { lent, waited: HOUR, ..DirectoryList::default() }.patience(&Checkout::default(), Duration::ZERO)
+    }
+
+    #[test]
+    fn the_waits_of_jobs_add_up_until_there_are_directories_in_reserve() {
+        assert_eq!(patience(2, 0), None);
+        assert_eq!(patience(0, 1), Some(Duration::ZERO));
+        assert_eq!(patience(1, 1), Some(HOUR));
+        assert_eq!(patience(8, 2), Some(2 * HOUR));
+        assert_eq!(patience(1, 3), Some(3 * HOUR));
+    }
 }

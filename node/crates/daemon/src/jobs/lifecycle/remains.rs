@@ -1,5 +1,6 @@
 //! Removes what attempts have left, when their ends are durable.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proto::AttemptId;
@@ -12,13 +13,15 @@ use crate::spawn;
 const SPARE_PART: u64 = 10;
 
 /// The directories of short jobs share one thread and one search for processes. They gather up to this number and time,
-/// or until they are worth passing on.
+/// or until the next job needs one.
 const GATHER_MAX: usize = 16;
 const GATHER_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Remains {
     attempts: Vec<AttemptId>,
+    /// The directory with the files of each.
+    works: Vec<PathBuf>,
     removed_at: Option<Instant>,
 }
 
@@ -33,23 +36,21 @@ impl LocalAttempts {
             tracing::debug!(%error, "the runner will report some ends again");
         }
         // The files are needed up to this point: after a crash they would have been collected again.
-        let Remains { attempts, removed_at } = &mut self.remains;
+        let (Remains { attempts, works, removed_at }, context) = (&mut self.remains, &self.jobs.context);
+        works.extend(recorded.iter().map(|&attempt| layout::attempt_dir(&context.home, attempt).join("work")));
         attempts.extend(recorded);
         if attempts.is_empty() {
             return;
         }
-        let context = self.jobs.context.clone();
-        let dirs = Vec::from_iter(attempts.iter().map(|&attempt| layout::attempt_dir(&context.home, attempt)));
-        let works = Vec::from_iter(dirs.iter().map(|dir| dir.join("work")));
-        let may_wait = dirs.len() < GATHER_MAX && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR);
-        if may_wait && !self.table.is_empty() && !context.blobs.is_worth_keeping(&works) {
+        let may_wait = attempts.len() < GATHER_MAX && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR);
+        if may_wait && !self.table.is_empty() && !context.blobs.is_awaited(works) {
             return;
         }
         *removed_at = Some(Instant::now());
-        let attempts = std::mem::take(attempts);
+        let (attempts, works, context) = (std::mem::take(attempts), std::mem::take(works), context.clone());
         spawn::blocking(move || {
             context.blobs.keep_spare(&works, &context.home.jobs());
-            dirs.iter().for_each(|dir| job_files::remove_or_log(dir));
+            works.iter().filter_map(|work| work.parent()).for_each(job_files::remove_or_log);
             attempts.into_iter().for_each(|attempt| masks::remove(&context.home, attempt));
         });
     }
