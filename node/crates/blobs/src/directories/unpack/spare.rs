@@ -33,8 +33,6 @@ const WORTH_MIN: Duration = Duration::from_millis(3);
 const WORTH_MAX: Duration = Duration::from_millis(12);
 /// A job waits for a directory at most as long as this number of copies would take.
 const PATIENCE_COPIES_MAX: usize = 3;
-/// Up to this number of returning directories, the waits of all jobs count together.
-const RESERVE_MAX: usize = 2;
 /// Further directories, and those beyond the limit of bytes, stay only as long as the short jobs of an array need them.
 const SPARE_MAX: usize = 16;
 const SURPLUS_KEPT: Duration = Duration::from_secs(5);
@@ -63,8 +61,6 @@ struct DirectoryList {
     idle: Vec<SpareDirectory>,
     /// It stays between the jobs of an array, when no directory may be idle.
     root: Option<Arc<SpareRoot>>,
-    /// How long jobs have waited for directories since one of them has made a copy instead.
-    waited: Duration,
     /// The duration of the last search for processes.
     search_time: Duration,
 }
@@ -126,21 +122,17 @@ impl DirectoryList {
         copy_time >= (2 * self.search_time).clamp(WORTH_MIN, WORTH_MAX)
     }
 
-    /// How much longer a job waits for a directory, after its `own` wait so far. `None` if none is about to return.
+    /// How long from now a job may wait for a directory. `None` if none is about to return.
     ///
     /// The limit is the time that copies of the lent directories would take. With each further one, a slow disk has more to
     /// write, and so delays the ends of jobs even more.
-    fn patience(&self, checkout: &Checkout, own: Duration) -> Option<Duration> {
+    fn patience(&self, checkout: &Checkout) -> Option<Duration> {
         let returns = |it: &&LentDirectory| {
             it.may_be_kept && it.checkout.is_of_same_work(checkout) && self.is_worth_keeping(it.size.time)
         };
         let lent = || self.lent.values().filter(returns);
         let limit: Duration = lent().map(|it| it.size.time).take(PATIENCE_COPIES_MAX).sum();
-        match lent().filter(|it| it.ended.is_some_and(|ended| ended.elapsed() < limit)).count() {
-            0 => None,
-            1..=RESERVE_MAX => Some(limit.saturating_sub(self.waited)),
-            _ => Some(limit.saturating_sub(own)),
-        }
+        lent().filter_map(|it| limit.checked_sub(it.ended?.elapsed())).max()
     }
 
     fn copy_time(&self, works: &[PathBuf]) -> Duration {
@@ -319,24 +311,18 @@ impl BlobStore {
     }
 
     /// The directory of a job becomes spare when the end of that job is durable, which is a moment after its slot has
-    /// become free. So this waits for such a directory, until the waits of all jobs add up to a few copies. A long array so
-    /// gets up to two more directories than it has slots, and then hardly waits.
+    /// become free. So this waits for such a directory, but not longer than a few copies would take.
     fn wait_for_spare(&self, files: &Arc<Manifest>, checkout: &Checkout) -> Option<SpareDirectory> {
         let all = &self.directories.spare;
-        let (mut list, first) = (lock(&all.list), Instant::now());
+        let mut list = lock(&all.list);
         loop {
             let fits = |it: &SpareDirectory| it.checkout.is_of_same_work(checkout) && is_alike(&it.tree.files, files);
             let same = list.idle.iter().rposition(|it| Arc::ptr_eq(&it.tree.files, files) && fits(it));
             if let Some(at) = same.or_else(|| list.idle.iter().rposition(fits)) {
                 return Some(list.idle.remove(at));
             }
-            let Some(wait) = list.patience(checkout, first.elapsed()).filter(|wait| !wait.is_zero()) else {
-                list.waited = Duration::ZERO;
-                return None;
-            };
-            let began = Instant::now();
+            let wait = list.patience(checkout)?;
             list = all.returned.wait_timeout(list, wait).unwrap_or_else(PoisonError::into_inner).0;
-            list.waited += began.elapsed();
         }
     }
 
@@ -347,12 +333,16 @@ impl BlobStore {
         list.root.is_some() || !list.idle.is_empty() || !list.lent.is_empty()
     }
 
-    /// Removes the spare directories that are old, and the oldest ones beyond `bytes_max`. Call it every few seconds.
+    /// Removes the spare directories that are old, the oldest ones beyond `bytes_max`, and the cheapest ones beyond their
+    /// number. Call it every few seconds.
     pub fn limit_spare(&self, bytes_max: u64) {
         let mut list = lock(&self.directories.spare.list);
         let (mut count, mut bytes) = (list.idle.len(), list.idle.iter().map(|it| it.size.bytes).sum::<u64>());
+        let mut times = Vec::from_iter(list.idle.iter().map(|it| it.size.time));
+        times.sort_unstable();
+        let cheap = times.into_iter().nth_back(SPARE_MAX).unwrap_or_default();
         let must_go = |it: &mut SpareDirectory| {
-            let is_surplus = bytes > bytes_max || count > SPARE_MAX;
+            let is_surplus = bytes > bytes_max || (count > SPARE_MAX && it.size.time <= cheap);
             let goes = it.since.elapsed() > if is_surplus { SURPLUS_KEPT } else { UNUSED_MAX };
             if goes {
                 (count, bytes) = (count - 1, bytes - it.size.bytes);
@@ -425,29 +415,23 @@ fn shows_changes(dir: &Path) -> bool {
 mod tests {
     use super::*;
 
-    const HOUR: Duration = Duration::from_secs(3_600);
-
-    /// A copy of each directory takes an hour, and jobs have waited for one hour.
-    fn patience(running: usize, ended: usize) -> Option<Duration> {
-        let lent = |number| LentDirectory {
-            tree: JobTree::default(),
-            checkout: Checkout::default(),
-            size: CopySize { time: HOUR, bytes: 1 },
-            ended: (number < ended).then(Instant::now),
-            may_be_kept: true,
-            saved_stamps: None,
-            differences: None,
-        };
-        let lent = (0..running + ended).map(|number| (number.to_string().into(), lent(number))).collect();
-        DirectoryList { lent, waited: HOUR, ..DirectoryList::default() }.patience(&Checkout::default(), Duration::ZERO)
-    }
-
     #[test]
-    fn the_waits_of_jobs_add_up_until_there_are_directories_in_reserve() {
-        assert_eq!(patience(2, 0), None);
-        assert_eq!(patience(0, 1), Some(Duration::ZERO));
-        assert_eq!(patience(1, 1), Some(HOUR));
-        assert_eq!(patience(8, 2), Some(2 * HOUR));
-        assert_eq!(patience(1, 3), Some(3 * HOUR));
+    fn many_small_directories_do_not_displace_a_large_one() {
+        let base = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(&base.path().join("store")).unwrap();
+        let root = Arc::new(SpareRoot::create(base.path()).unwrap());
+        let spare = |seconds| SpareDirectory {
+            tree: JobTree::default(),
+            dir: RemovedOnDrop(root.dir.0.join("absent")),
+            checkout: Checkout::default(),
+            size: CopySize { time: Duration::from_secs(seconds), bytes: 1 },
+            since: Instant::now() - 2 * SURPLUS_KEPT,
+            root: Arc::clone(&root),
+        };
+        let list = &store.directories.spare.list;
+        lock(list).idle = [60].into_iter().chain([1; 2 * SPARE_MAX]).map(spare).collect();
+        store.limit_spare(u64::MAX);
+        let left = Vec::from_iter(lock(list).idle.iter().map(|it| it.size.time.as_secs()));
+        assert_eq!((left.len(), left[0]), (SPARE_MAX, 60));
     }
 }
